@@ -1,12 +1,14 @@
 //! A Kafka connection. Responses arrive in request order.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+pub(super) use millrace_kafka::Call;
 use millrace_kafka::{
-    ApiKey, ApiVersionsRequest, Request, RequestHeader, Response, decode_response, encode_request,
+    ApiKey, ApiVersionsRequest, Request, RequestHeader, Response, Versions, decode_response,
+    encode_request,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -44,54 +46,6 @@ const MAX_VERSIONS: [(ApiKey, i16); 9] = [
     (ApiKey::EndTxn, 3),
 ];
 
-/// A request with the type of its response.
-pub(crate) trait Call: Into<Request> {
-    const API: ApiKey;
-    type Response;
-
-    fn response(response: Response) -> Self::Response;
-}
-
-macro_rules! calls {
-    ($($api:ident: $request:ident -> $response:ident;)*) => {$(
-        impl Call for millrace_kafka::$request {
-            const API: ApiKey = ApiKey::$api;
-            type Response = millrace_kafka::$response;
-
-            fn response(response: Response) -> Self::Response {
-                match response {
-                    Response::$api(response) => response,
-                    _ => unreachable!("the response was decoded for this API"),
-                }
-            }
-        }
-    )*};
-}
-
-calls! {
-    AddPartitionsToTxn: AddPartitionsToTxnRequest -> AddPartitionsToTxnResponse;
-    ApiVersions: ApiVersionsRequest -> ApiVersionsResponse;
-    CreateTopics: CreateTopicsRequest -> CreateTopicsResponse;
-    DeleteGroups: DeleteGroupsRequest -> DeleteGroupsResponse;
-    DeleteTopics: DeleteTopicsRequest -> DeleteTopicsResponse;
-    DescribeConfigs: DescribeConfigsRequest -> DescribeConfigsResponse;
-    EndTxn: EndTxnRequest -> EndTxnResponse;
-    Fetch: FetchRequest -> FetchResponse;
-    FindCoordinator: FindCoordinatorRequest -> FindCoordinatorResponse;
-    Heartbeat: HeartbeatRequest -> HeartbeatResponse;
-    InitProducerId: InitProducerIdRequest -> InitProducerIdResponse;
-    JoinGroup: JoinGroupRequest -> JoinGroupResponse;
-    LeaveGroup: LeaveGroupRequest -> LeaveGroupResponse;
-    ListOffsets: ListOffsetsRequest -> ListOffsetsResponse;
-    Metadata: MetadataRequest -> MetadataResponse;
-    OffsetCommit: OffsetCommitRequest -> OffsetCommitResponse;
-    OffsetFetch: OffsetFetchRequest -> OffsetFetchResponse;
-    Produce: ProduceRequest -> ProduceResponse;
-    SaslAuthenticate: SaslAuthenticateRequest -> SaslAuthenticateResponse;
-    SaslHandshake: SaslHandshakeRequest -> SaslHandshakeResponse;
-    SyncGroup: SyncGroupRequest -> SyncGroupResponse;
-}
-
 pub(super) type Reader = Box<dyn AsyncRead + Send + Sync + Unpin>;
 pub(super) type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
@@ -100,7 +54,7 @@ pub(crate) struct Connection {
     pub(super) address: String,
     pub(super) reader: Reader,
     pub(super) writer: Writer,
-    versions: HashMap<i16, (i16, i16)>,
+    versions: Versions,
     answers: Frames,
     next_correlation: i32,
 }
@@ -146,17 +100,13 @@ impl Connection {
             address: address.to_owned(),
             reader,
             writer,
-            // Every broker supports ApiVersions v0.
-            versions: HashMap::from([(api.key(), (0, 0))]),
+            versions: Versions::default(),
             answers: Frames::default(),
             next_correlation: 0,
         };
         let served = connection.call(ApiVersionsRequest::default()).await?;
         accepted(api, served.error_code, None)?;
-        let ranges = served.api_keys.iter();
-        connection.versions = ranges
-            .map(|of| (of.api_key, (of.min_version, of.max_version)))
-            .collect();
+        connection.versions = Versions::negotiate(&served, &MAX_VERSIONS);
         if let Some(login) = &security.login {
             login.perform(&mut connection).await?;
         }
@@ -165,14 +115,7 @@ impl Connection {
 
     /// Returns the highest version of an API that both sides support.
     pub(super) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
-        let capped = MAX_VERSIONS.iter().find(|(capped, _)| *capped == api);
-        let known = capped.map_or(api.max_version(), |(_, version)| *version);
-        let served = self.versions.get(&api.key());
-        served
-            .map(|(min, max)| (*min, known.min(*max)))
-            .filter(|(min, version)| version >= min && *version >= api.min_version())
-            .map(|(_, version)| version)
-            .ok_or(KafkaError::NotServed(api))
+        self.versions.of(api).ok_or(KafkaError::NotServed(api))
     }
 
     /// Sends a request and waits for its response. No other request may be in flight.

@@ -8,6 +8,7 @@ pub mod cluster_queries;
 pub mod coordinator;
 pub mod delays;
 mod log_io;
+pub mod mirror;
 pub mod observe;
 pub mod operations;
 pub mod queues;

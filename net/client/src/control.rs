@@ -98,6 +98,7 @@ pub(crate) fn repeatable(request: &Request) -> bool {
         | Request::InitProducerId
         | Request::Metrics
         | Request::Logs(_)
+        | Request::Mirror(_)
         | Request::Observe { .. } => true,
         // Clients never send `Peer` requests.
         Request::CreateTopic { .. }

@@ -168,6 +168,18 @@ macro_rules! apis {
                 }
             }
 
+            impl crate::Call for $request {
+                const API: ApiKey = ApiKey::$name;
+                type Response = $response;
+
+                fn response(response: Response) -> $response {
+                    match response {
+                        Response::$name(message) => message,
+                        _ => unreachable!("the response was decoded for this API"),
+                    }
+                }
+            }
+
             impl From<$response> for Response {
                 fn from(message: $response) -> Self {
                     Self::$name(message)

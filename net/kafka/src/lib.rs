@@ -34,6 +34,7 @@
 //! - **Records in a response are never null**, because some clients treat that as a corrupt frame.
 
 mod api;
+mod client;
 mod consumer_protocol;
 mod field;
 mod frame;
@@ -47,6 +48,7 @@ mod table;
 mod writer;
 
 pub use api::{ApiKey, ApiVersionRange, Request, Response, SERVED};
+pub use client::{Call, Versions};
 pub use consumer_protocol::{
     CONSUMER_PROTOCOL_MAX_VERSION, CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment,
     ConsumerProtocolSubscription, ConsumerProtocolTopicPartition,

@@ -7,6 +7,7 @@
 //! Invariant: an idle connection has one entry in the ring and no receive buffer.
 
 mod buffer_pool;
+mod client;
 mod connection;
 mod group;
 mod rope;
@@ -15,6 +16,7 @@ mod simulated;
 mod socket;
 mod tls;
 
+pub use client::TcpClient;
 pub(crate) use connection::WRITE_RETRY_DELAY;
 pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};

@@ -120,6 +120,9 @@ pub enum Request {
     /// Like [`Request::DeadLetters`], but answered with [`Response::LastLetters`] if the sequence is
     /// not the next one. Older brokers respond with `INVALID_REQUEST`.
     AppendLetters(Box<LetterBatch>),
+    /// Manages a mirror of another cluster: [`Response::Text`]. Both are JSON, with the types of
+    /// `millrace_console::mirror`. Older brokers respond with `INVALID_REQUEST`.
+    Mirror(String),
 }
 
 /// The response to a [`Request`].

@@ -13,8 +13,8 @@ use millrace_model::{
 use rkyv::rancor;
 
 use super::{
-    Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, QuotaChange, QuotaEntity,
-    Registration, RemoteChange, ReplicaReport, TokenChange,
+    Acl, AclFilter, CredentialChange, LARGE_METADATA, LeaderRecovery, MirrorChange, QuotaChange,
+    QuotaEntity, Registration, RemoteChange, ReplicaReport, TokenChange,
 };
 use crate::metadata::{
     COMMAND_VERSION, CommandError, Override, PrefixError, Topic, decode, encode,
@@ -204,6 +204,8 @@ pub enum Command {
         /// The partitions.
         partitions: Vec<LogId>,
     },
+    /// Changes a mirror or its topics. Requires feature level [`super::MIRRORS`].
+    AlterMirror(Box<MirrorChange>),
 }
 
 /// The resignation of one partition's leader.

@@ -56,6 +56,7 @@ mod founding;
 mod leases;
 mod lifecycle;
 mod limits;
+mod mirrors;
 mod partition;
 mod peer;
 mod pins;
@@ -90,6 +91,7 @@ pub use disk_faults::DiskFault;
 pub use disk_health::{DiskHealth, DiskReport, HUNG_MS};
 pub use founding::{CLAIM_LEN, FOUNDING_SETTING, Founding, FoundingClaim, MetadataSummary};
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
+pub use mirrors::MirrorChange;
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
     Introduction, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerAnswer, PeerCodecError,
@@ -118,7 +120,7 @@ use tally::Tally;
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: TIERED_STORAGE,
+    most: MIRRORS,
 };
 
 /// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
@@ -161,6 +163,9 @@ pub const QUEUES: u16 = 7;
 /// is raised when one of them is first used.
 pub const TIERED_STORAGE: u16 = 8;
 
+/// The feature level that adds mirrors of other clusters. It is raised when the first is created.
+pub const MIRRORS: u16 = 9;
+
 /// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
 /// in each snapshot.
 pub const MAX_NAMED_OWNERS: usize = 10_000;
@@ -200,6 +205,8 @@ pub struct Cluster {
     tokens: tokens::Tokens,
     partitions: u32,
     next_producer_id: i64,
+    /// Derived from the named settings.
+    first_mirror_producer_id: i64,
 }
 
 impl Cluster {
@@ -272,6 +279,7 @@ impl Cluster {
             }
             Command::AlterAcls { remove, add } => self.alter_acls(index, remove, add),
             Command::AlterRemote(change) => self.alter_remote(change),
+            Command::AlterMirror(change) => self.alter_mirror(change),
             Command::AlterToken(change) => self.alter_token(change),
             Command::AlterUser { name, changes } => self.alter_user(name, changes),
             Command::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),

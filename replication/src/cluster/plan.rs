@@ -172,10 +172,10 @@ impl Cluster {
             ClusterRequest::AlterTopicConfigs { name, changes } => {
                 let topic = self.named(&name)?;
                 self.merged(&topic.overrides, changes.clone())?;
-                Ok(Command::AlterConfigs {
-                    owner: ConfigOwner::Topic(topic.id),
-                    changes: canonical_changes(changes)?,
-                })
+                let changes = canonical_changes(changes)?;
+                topic.refuse_mirrored_settings(&changes)?;
+                let owner = ConfigOwner::Topic(topic.id);
+                Ok(Command::AlterConfigs { owner, changes })
             }
             ClusterRequest::AlterNamedConfigs { owner, changes } => self.plan_named(owner, changes),
             ClusterRequest::AlterAcls { remove, add } => {

@@ -113,10 +113,12 @@ impl Cluster {
         self.deleted.get(&id)
     }
 
-    /// Returns the lowest ID that a new producer may get. Restored records may have lower ones.
+    /// Returns the lowest ID that a new producer may get. Restored and mirrored records may have
+    /// lower ones.
     #[must_use]
     pub fn lowest_producer_id(&self) -> ProducerId {
-        ProducerId(self.next_producer_id - self.next_producer_id % PRODUCER_IDS_PER_GENERATION)
+        let first = self.next_producer_id - self.next_producer_id % PRODUCER_IDS_PER_GENERATION;
+        ProducerId(first.max(self.first_mirror_producer_id))
     }
 
     /// Records the deletion of a topic, if it may have objects.
@@ -234,18 +236,21 @@ impl ClusterTopic {
     /// Rejects a change to the records or partitions of a read-only topic.
     ///
     /// # Errors
-    /// `POLICY_VIOLATION` if the topic is read from another cluster's store.
+    /// `POLICY_VIOLATION` if the topic is read from another cluster's store, or is a mirror.
     pub fn refuse_read_only(&self) -> Result<(), Refusal> {
-        let Some(source) = self.remote_source() else {
-            return Ok(());
+        let why = match (self.remote_source(), self.mirror_stage()) {
+            (Some(source), _) => format!("it is read from the store `{source}`"),
+            (None, Some(_)) => "it is a mirror that has not been promoted".to_owned(),
+            (None, None) => return Ok(()),
         };
-        refuse(
-            ErrorCode::PolicyViolation,
-            format!(
-                "topic `{}` is read-only, because it is read from the store `{source}`",
-                self.name
-            ),
-        )
+        let message = format!("topic `{}` is read-only, because {why}", self.name);
+        refuse(ErrorCode::PolicyViolation, message)
+    }
+
+    /// Returns whether [`Self::refuse_read_only`] fails.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.remote_source().is_some() || self.mirror_stage().is_some()
     }
 
     /// Returns the replication factor of the first partition.

@@ -110,6 +110,7 @@ impl Cluster {
     }
 
     pub(super) fn replace_named_configs(&mut self, owner: NamedOwner, next: Vec<Override>) {
+        self.note_named_configs(&owner, &next);
         self.tally.settings_len += settings_len(&next);
         let previous = match next.is_empty() {
             true => self.named_configs.remove(&owner),

@@ -23,7 +23,7 @@ impl ClusterTopic {
         self.override_of(TIERING_SOURCE)
     }
 
-    fn override_of(&self, name: &str) -> Option<&str> {
+    pub(super) fn override_of(&self, name: &str) -> Option<&str> {
         let entry = self.overrides.iter().find(|entry| entry.name == name);
         entry.map(|entry| entry.value.as_str())
     }

@@ -52,9 +52,9 @@ pub use ids::{
 pub use key_hash::{murmur2, partition_of_key};
 pub use secret::Secret;
 pub use settings::{
-    CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, Quantity, SettingDefinition,
-    SettingError, TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE, TOPIC_SETTINGS,
-    ThrottledReplicas, TopicSettings, ValidValues,
+    CompressionLevels, CompressionType, MIN_SEGMENT_BYTES, MIRROR_STATE, MIRRORED_SETTINGS,
+    MirrorStage, MirrorState, Quantity, SettingDefinition, SettingError, TIERING_ACTIVATED,
+    TIERING_ENABLE, TIERING_SOURCE, TOPIC_SETTINGS, ThrottledReplicas, TopicSettings, ValidValues,
 };
 pub use shared_map::SharedMap;
 pub use tier_state::TierState;

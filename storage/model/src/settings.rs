@@ -6,12 +6,14 @@
 //! All Kafka topic settings are accepted, with Kafka's ranges. Values that Millrace ignores or
 //! adjusts are kept in [`TopicSettings::asked`], so that clients read back what was set.
 
+mod mirror;
 mod names;
 mod table;
 mod throttled;
 mod tiering;
 mod values;
 
+pub use mirror::{MIRROR_STATE, MIRRORED_SETTINGS, MirrorStage, MirrorState};
 pub use table::{SettingDefinition, TOPIC_SETTINGS, TopicSettings};
 pub use throttled::ThrottledReplicas;
 pub use tiering::{TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE};

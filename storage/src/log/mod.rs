@@ -53,6 +53,7 @@ mod journal;
 mod last_block;
 mod load;
 mod maintain;
+mod mirror;
 mod prepare;
 mod read;
 mod rebuild;

@@ -25,7 +25,7 @@ const BROKER: &str = "millrace_engine";
 const MODULES: &str = "\
     audit backup broker budget catalogue checks clock cluster_queries command_line config coordinator \
     data_dir delays dev device_memory faults file_system health http join kafka lane lockstep log_io logging \
-    metrics native neighbours notice observe operations otlp pages partition peers planted process \
+    metrics mirror native neighbours notice observe operations otlp pages partition peers planted process \
     queues reader_memory refusal refused_sequences reload shard signals stall supervisor tasks \
     tls_client trace tune watchdog";
 

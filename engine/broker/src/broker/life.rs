@@ -27,6 +27,7 @@ use millrace_operations::backup::{self, Backups};
 use millrace_operations::cluster_queries::{LagHistory, Redrives};
 use millrace_operations::coordinator;
 use millrace_operations::delays::Movers;
+use millrace_operations::mirror::{self, Mirrors};
 use millrace_operations::operations::bootstrap;
 use millrace_operations::operations::logins::Logins;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
@@ -272,6 +273,7 @@ fn compose(
             Box::new(inputs.share_session_count),
             Box::new(Movers::default()),
             Box::new(Backups::default()),
+            Box::new(Mirrors::default()),
         ]),
     });
     (shard, listeners)
@@ -387,6 +389,7 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     coordinator::start(&shard);
     queues::start(&shard);
     backup::start(&shard);
+    mirror::start(&shard);
     shard.stop_requested().await;
     endpoint
         .shut_down("the broker is shutting down", CLOSE_TIMEOUT)

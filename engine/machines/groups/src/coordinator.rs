@@ -264,7 +264,10 @@ impl Coordinator {
                 self.streams_heartbeat(now, ticket, client, *heartbeat, effects);
             }
             Request::Leave(leave) => self.leave(now, ticket, &leave, effects),
-            Request::Commit(commit) => self.commit(now, ticket, commit, effects),
+            Request::Commit(commit) => self.commit(now, ticket, commit, None, effects),
+            Request::CopyOffsets { commit, since } => {
+                self.commit(now, ticket, commit, Some(since), effects);
+            }
             Request::CommitInTransaction(commit) => {
                 self.commit_in_transaction(now, ticket, commit, effects);
             }
@@ -386,6 +389,7 @@ impl Coordinator {
         now: Timestamp,
         ticket: Ticket,
         commit: CommitOffset,
+        copied_since: Option<Timestamp>,
         effects: &mut Vec<Effect>,
     ) {
         let name = commit.group.clone();
@@ -393,7 +397,7 @@ impl Coordinator {
             return self.fail(&name, ticket, code, effects);
         }
         self.context(now, &name, effects, |group, context| {
-            match group.commit(context, commit) {
+            match group.commit(context, commit, copied_since) {
                 Ok(results) => context.answer(ticket, Response::Committed(results)),
                 Err(failure) => context.answer(ticket, Response::Failed(failure)),
             }

@@ -4,6 +4,7 @@ use millrace_model::{ErrorCode, Timestamp};
 
 use crate::context::GroupContext;
 use crate::members::Members;
+use crate::offsets::COPIED;
 use crate::offsets::Offsets;
 use crate::pending::Producer;
 use crate::planted::{Planted, is_planted};
@@ -64,10 +65,11 @@ impl Group {
         &mut self,
         context: &mut GroupContext<'_>,
         request: CommitOffset,
+        copied_since: Option<Timestamp>,
     ) -> Result<Vec<ErrorCode>, Failure> {
         self.members
             .check_commit(context.now, context.topics, &request)?;
-        self.write_offsets(context, request)
+        self.write_offsets(context, request, copied_since)
     }
 
     /// Stages offsets that take effect when the producer's transaction commits.
@@ -82,13 +84,14 @@ impl Group {
             id: request.producer,
             epoch: request.epoch,
         });
-        self.write_offsets(context, request.commit)
+        self.write_offsets(context, request.commit, None)
     }
 
     fn write_offsets(
         &mut self,
         context: &mut GroupContext<'_>,
         request: CommitOffset,
+        copied_since: Option<Timestamp>,
     ) -> Result<Vec<ErrorCode>, Failure> {
         if !context.settings.fits(request.most_bytes()) {
             return Err(ErrorCode::InvalidCommitOffsetSize.into());
@@ -97,6 +100,7 @@ impl Group {
             let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
             Timestamp(context.now.0.saturating_add(retention_ms))
         });
+        let expire_timestamp = copied_since.map(|_| COPIED).or(expire_timestamp);
         let mut results = Vec::with_capacity(request.offsets.len());
         for offset in request.offsets {
             let result = match offset.check(context) {
@@ -106,7 +110,19 @@ impl Group {
                 result => result,
             };
             results.push(result);
-            if result != ErrorCode::None {
+            let keeps_offset = |since| {
+                let half_retention = context.settings.offsets_retention_ms / 2;
+                let known = self.offsets.get(&offset.topic, offset.partition);
+                known.is_some_and(|known| match known.expire_timestamp {
+                    // An unchanged copy is written again before it expires.
+                    Some(COPIED) => {
+                        known.committed == offset.committed
+                            && context.now.0.abs_diff(known.commit_timestamp.0) < half_retention
+                    }
+                    _ => known.commit_timestamp >= since,
+                })
+            };
+            if result != ErrorCode::None || copied_since.is_some_and(keeps_offset) {
                 continue;
             }
             let mut committed = offset.committed;

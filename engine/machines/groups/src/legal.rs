@@ -20,6 +20,7 @@ impl Request {
             Self::Leave(request) => &request.group,
             Self::ConsumerHeartbeat(request) => &request.group,
             Self::Commit(request) => &request.group,
+            Self::CopyOffsets { commit, .. } => &commit.group,
             Self::CommitInTransaction(request) => &request.commit.group,
             Self::StreamsHeartbeat(request) => &request.group,
             Self::DescribeStreams { group } => group,
@@ -58,6 +59,7 @@ impl Request {
             | Self::Heartbeat(_)
             | Self::Leave(_)
             | Self::CommitInTransaction(_)
+            | Self::CopyOffsets { .. }
             | Self::Share { .. }
             | Self::DeleteOffsets { .. }
             | Self::Describe {
@@ -98,6 +100,7 @@ impl Request {
                     && heartbeat.subscribed_topics.iter().flatten().all(fits)
             }
             Self::Commit(commit)
+            | Self::CopyOffsets { commit, .. }
             | Self::CommitInTransaction(TransactionalCommit { commit, .. }) => {
                 commit.offsets.iter().all(|offset| {
                     fits(&offset.topic)

@@ -8,6 +8,10 @@ use crate::GroupRecord;
 use crate::pending::{Pending, Producer};
 use crate::record::OffsetValue;
 
+/// The expiry time that marks an offset as copied from a mirror's source. Such an offset expires like
+/// one without an expiry time.
+pub(crate) const COPIED: Timestamp = Timestamp(-2);
+
 type ByTopic = BTreeMap<String, BTreeMap<u32, OffsetValue>>;
 
 /// A group's committed offsets and its pending transactional offsets.
@@ -131,7 +135,7 @@ impl Offsets {
                 Expiry::Unsubscribed | Expiry::Commit => value.commit_timestamp,
                 Expiry::EmptySince(since) => since.max(value.commit_timestamp),
             };
-            match value.expire_timestamp {
+            match value.expire_timestamp.filter(|it| *it != COPIED) {
                 Some(expires) => now < expires,
                 None => now.0.saturating_sub(since.0) < retention_ms,
             }

@@ -35,6 +35,13 @@ pub enum Request {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// Commit offsets. Returns [`crate::Response::Committed`].
     Commit(CommitOffset),
+    /// Stores the offsets that a group has at a mirror's source. Fails if the group has members.
+    CopyOffsets {
+        /// The offsets, without a member.
+        commit: CommitOffset,
+        /// A client's commit from this time on is kept.
+        since: millrace_model::Timestamp,
+    },
     /// Streams groups (KIP-1071): join, reconcile or leave. Returns
     /// [`crate::Response::StreamsHeartbeat`].
     StreamsHeartbeat(Box<crate::streams::StreamsHeartbeat>),

@@ -56,6 +56,8 @@ impl Producer {
 pub(crate) struct ProducerIds {
     next: i64,
     left: u32,
+    /// A transactional ID with a lower producer ID gets a new one when it is initialized.
+    pub(crate) lowest: i64,
     is_wanted: bool,
     is_requested: bool,
 }
@@ -85,6 +87,7 @@ impl ProducerIds {
 
     /// Discards the block if it starts below `lowest`.
     pub(crate) const fn skip_below(&mut self, lowest: ProducerId) {
+        self.lowest = lowest.0;
         if self.next < lowest.0 {
             self.left = 0;
         }

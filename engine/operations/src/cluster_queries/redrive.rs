@@ -355,7 +355,7 @@ impl RedriveRun {
             .metadata()
             .cluster()
             .topic(topic)
-            .is_some_and(|it| it.remote_source().is_some());
+            .is_some_and(|it| it.is_read_only());
         if is_read_only {
             return Ok(Err("it comes from a read-only topic"));
         }

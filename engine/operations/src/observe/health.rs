@@ -35,7 +35,7 @@ enum Form {
     Message,
 }
 
-/// The kind of problem that stops only share groups or delayed records.
+/// The kind of problem that stops only share groups, delayed records or a mirror.
 const BLOCKED: &str = "blocked";
 
 /// Maximum number of partitions listed by `/readyz`, whose response should stay short.
@@ -197,6 +197,7 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
     Ok(ProblemsDocument {
         storage: storage.problems(),
         filling: storage.filling_directories(),
+        mirrors: crate::mirror::health(shard).await?,
         expiring: expiring.collect(),
         repairs: (repairs != RepairCounts::default()).then_some(repairs),
         delegation_key: shard
@@ -276,7 +277,7 @@ fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
         partition: it.log.parent().partition.0,
         trouble: match it.clients {
             BlockedClients::All => "offline".to_owned(),
-            BlockedClients::Queues => BLOCKED.to_owned(),
+            BlockedClients::Queues | BlockedClients::Mirror => BLOCKED.to_owned(),
         },
         since_ms: it.since.0,
         message: it.message,

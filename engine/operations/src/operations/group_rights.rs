@@ -140,7 +140,9 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
         Request::Heartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
         Request::Leave(leave) => (Operation::Read, &leave.group),
         Request::ConsumerHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
-        Request::Commit(commit) => (Operation::Read, &commit.group),
+        Request::Commit(commit) | Request::CopyOffsets { commit, .. } => {
+            (Operation::Read, &commit.group)
+        }
         Request::CommitInTransaction(commit) => (Operation::Read, &commit.commit.group),
         Request::StreamsHeartbeat(heartbeat) => (Operation::Read, &heartbeat.group),
         Request::DescribeStreams { group } => (Operation::Describe, group),

@@ -81,7 +81,7 @@ mod share_settings;
 pub(crate) mod shared_store;
 pub mod storage_status;
 pub mod stored_records;
-mod tiering_settings;
+pub(crate) mod tiering_settings;
 pub mod timeline;
 pub mod topic_settings;
 pub mod topics;

@@ -172,7 +172,7 @@ pub async fn find_ends_of_epochs(
             _ if partition.is_read_only() => Some((requested, Offset(u64::MAX))),
             // The current epoch ends at the log end, even if it has no records yet.
             std::cmp::Ordering::Equal => Some((current, partition.log().accepted_end())),
-            std::cmp::Ordering::Less => Some(partition.log().end_offset_for_epoch(requested)),
+            std::cmp::Ordering::Less => Some(partition.end_offset_for_client_epoch(requested)),
         })
     };
     call_owners_unless(shard, questions, find).await

@@ -157,7 +157,7 @@ impl Caller<'_> {
         }
     }
 
-    fn principal(&self) -> &Principal {
+    pub(crate) fn principal(&self) -> &Principal {
         static ANONYMOUS: OnceLock<Principal> = OnceLock::new();
         match self.identity {
             CallerIdentity::User(user) => user,

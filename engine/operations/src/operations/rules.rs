@@ -138,7 +138,7 @@ pub fn explain(
 }
 
 /// Formats an ACL for the log.
-fn format_acl(acl: &Acl) -> String {
+pub(crate) fn format_acl(acl: &Acl) -> String {
     let Acl {
         resource,
         name,

@@ -69,7 +69,7 @@ fn check_dead_letter_topic(
     }
     caller.may(Operation::Write, Resource::topic(name))?;
     match shard.metadata().cluster().topic_named(name) {
-        Some(topic) if topic.remote_source().is_some() => refuse("the topic must not be read-only"),
+        Some(topic) if topic.is_read_only() => refuse("the topic must not be read-only"),
         Some(topic) if topic_settings_of(shard, topic).cleanup_policy.compacts() => {
             refuse("the topic must not be compacted, because compaction removes dead letters")
         }

@@ -16,7 +16,7 @@ use super::{Intent, change, shared_store};
 
 /// Checks a request that sets `names` and results in the settings `after`. Returns the internal
 /// override to add if the request enables tiered storage.
-pub(super) fn check<'a>(
+pub(crate) fn check<'a>(
     shard: &Shard,
     topic: &str,
     names: impl Iterator<Item = &'a String>,

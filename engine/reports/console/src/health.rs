@@ -222,8 +222,8 @@ fn check_storage(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
     for problem in &report.storage {
         add(Level::Failure, format!("broker {id}: {problem}"));
     }
-    for directory in &report.filling {
-        add(Level::Warning, format!("broker {id}: {directory}"));
+    for warning in report.filling.iter().chain(&report.mirrors) {
+        add(Level::Warning, format!("broker {id}: {warning}"));
     }
     // Damage that is not repaired is among the replicas' problems.
     if let Some(repairs) = report.repairs {

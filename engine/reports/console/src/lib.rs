@@ -24,6 +24,7 @@ pub mod assets;
 pub mod commands;
 pub mod health;
 pub mod keys;
+pub mod mirror;
 pub mod query;
 pub mod record;
 pub mod restore;

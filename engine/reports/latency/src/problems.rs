@@ -32,6 +32,9 @@ pub struct ProblemsDocument {
     /// The data directories that are almost full. `/readyz` omits them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filling: Vec<String>,
+    /// The mirrors that lag or cannot follow their source. `/readyz` omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<String>,
     /// The damage that was found and repaired, if any. `/readyz` omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repairs: Option<RepairCounts>,
@@ -143,6 +146,9 @@ impl fmt::Display for ProblemsDocument {
         }
         for problem in &self.storage {
             writeln!(f, "storage: {}", visible(problem, SHOWN))?;
+        }
+        for problem in &self.mirrors {
+            writeln!(f, "{}", visible(problem, SHOWN))?;
         }
         for records in &self.set_aside {
             writeln!(f, "set aside: {}", visible(records, SHOWN))?;

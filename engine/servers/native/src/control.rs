@@ -177,6 +177,9 @@ async fn answer(
         Request::Restore(request) => Box::pin(backup::answer_json(shard, caller, &request))
             .await
             .map(Response::Text),
+        Request::Mirror(request) => millrace_operations::mirror::answer(shard, caller, &request)
+            .await
+            .map(Response::Text),
         Request::Logs(request) => {
             match *request {
                 LogRequest::Scrub { .. } => caller.may(Operation::Alter, Resource::CLUSTER)?,

@@ -118,6 +118,8 @@ table! {
         "Records removed by compaction because a newer record has the same key." RecordsCompactedAway = "compacted_records", Count;
         "Records that delayed delivery has appended to visible logs." DelayedDelivered = "delayed_records_delivered", Count;
         "Failures of a partition's delayed delivery, after which it is retried." DelayedFailures = "delayed_failures", Count;
+        "Record batches copied from the sources of mirrors." MirroredBytes = "mirrored", Bytes;
+        "Offsets that the source of a mirror deleted before they were copied." MirrorLostOffsets = "mirror_lost_offsets", Count;
         "Times a group coordinator was loaded from its log." GroupLoads = "group_loads", Count;
         "Records replayed to load group coordinators." GroupRecordsReplayed = "group_records_replayed", Count;
         "Checkpoints of group state, which keep its log short." GroupCheckpoints = "group_checkpoints", Count;
@@ -170,6 +172,9 @@ table! {
         "Memory in use by records that wait for delayed delivery, without runs that are being merged." DelayedMemory = "delayed_memory", Bytes;
         "Longest time that an undelivered record has been due, in milliseconds." DelayedLate = "delayed_late_milliseconds", Count;
         "Partitions that reject producers because of delivery.delay.max.bytes." DelayedFull = "delayed_full_partitions", Count;
+        "Offsets that mirror partitions have not copied yet, as of their last fetch." MirrorLag = "mirror_lag_offsets", Count;
+        "Longest time since a mirror partition was caught up, in milliseconds." MirrorLagTime = "mirror_lag_milliseconds", Count;
+        "Mirror partitions whose copy has failed." MirrorFailed = "mirror_failed_partitions", Count;
         "Open segment files." OpenFiles = "open_files", Count;
         "Segments of open logs." Segments = "segments", Count;
         "Size of the open logs on disk." LogBytes = "log", Bytes;

@@ -24,6 +24,7 @@ mod handover;
 mod held_back;
 mod journaling;
 mod linger;
+mod mirror;
 mod other_copies;
 pub mod problems;
 mod rebuild;
@@ -48,8 +49,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{
-    Companion, Companions, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp,
-    TopicSettings, TransactionFlow, TransactionMarker,
+    Companion, Companions, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, RecordBatch,
+    Timestamp, TopicSettings, TransactionFlow, TransactionMarker,
 };
 use millrace_replication::Refusal;
 use millrace_replication::partition::{Acks, Input};
@@ -116,6 +117,8 @@ pub struct Partition {
     remote: OnceCell<Rc<RemoteLog>>,
     /// Only a partition of a read-only topic has this.
     source: Option<Box<Source>>,
+    /// Whether the topic is a mirror or has been.
+    is_mirror: Cell<bool>,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
     waiting: Waiting,
@@ -148,6 +151,8 @@ pub enum BatchInput<'a> {
     InTransaction(&'a Bytes, Option<Guard>),
     /// A transaction marker.
     Marker(&'a TransactionMarker, TransactionFlow),
+    /// A batch of a mirror's source that starts at the log end, with its append time.
+    Mirrored(&'a RecordBatch<'a>, Timestamp),
 }
 
 impl BatchInput<'_> {
@@ -158,6 +163,7 @@ impl BatchInput<'_> {
             }
             Self::Batch(batch) | Self::InTransaction(batch, _) => batch.len(),
             Self::Marker(..) => MARKER_FRAME_LEN,
+            Self::Mirrored(batch, _) => batch.bytes().len(),
         }
     }
 
@@ -178,7 +184,7 @@ impl BatchInput<'_> {
         match self {
             Self::Frame(chunks, _) | Self::FrameInTransaction(chunks, ..) => stamp_of_frame(chunks),
             Self::Batch(batch) | Self::InTransaction(batch, _) => stamp_of(batch),
-            Self::Marker(..) => None,
+            Self::Marker(..) | Self::Mirrored(..) => None,
         }
     }
 }
@@ -241,6 +247,7 @@ impl Partition {
             delays: DelayState::of(id, &log.settings()),
             remote: OnceCell::new(),
             source: Source::of(id, &log.settings()),
+            is_mirror: Cell::new(log.settings().mirror.is_some()),
             log,
             directory: RefCell::new(directory),
             companions: Cell::default(),
@@ -439,6 +446,9 @@ impl Partition {
             if self.upload.refuses_appends.get() {
                 self.admit_with_backlog(sent)?;
             }
+            if self.is_mirror.get() {
+                self.admit_to_mirror(sent)?;
+            }
             if self.delays.is_some() {
                 self.admit_delayed(sent)?;
             }
@@ -462,6 +472,7 @@ impl Partition {
                     self.log.append_transactional_batch(now, batch, guard)
                 }
                 BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
+                BatchInput::Mirrored(batch, time) => self.log.append_mirrored(now, *batch, time),
             };
             let appended = appended.inspect_err(|error| self.count_refused_producer(error));
             match appended.map_err(|error| self.refusal(error.code(), error))? {
@@ -553,6 +564,7 @@ impl Partition {
     /// Applies changed topic settings.
     pub(crate) fn apply_settings(&self, settings: Rc<TopicSettings>) {
         let min = settings.min_insync_replicas;
+        self.is_mirror.set(settings.mirror.is_some());
         self.log.apply_settings(settings);
         self.note_tiering();
         self.note_deadline();

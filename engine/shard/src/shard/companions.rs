@@ -3,12 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 
-use millrace_config::data_dir::admit_companions;
+use millrace_config::data_dir::{DataDirError, admit_companions, admit_mirrors};
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, TopicId};
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Changed, ClusterTopic, Command, QUEUES};
+use millrace_replication::cluster::{Changed, ClusterTopic, Command, MIRRORS, QUEUES};
 use millrace_runtime::blocking;
 
 use super::Shard;
@@ -20,6 +21,7 @@ pub(super) struct CompanionLogs {
     led: RefCell<BTreeMap<LogId, LeaderEpoch>>,
     /// Whether the layout version is known to allow companion logs.
     has_layout: Cell<bool>,
+    has_mirror_layout: Cell<bool>,
 }
 
 impl Shard {
@@ -42,16 +44,39 @@ impl Shard {
 
     /// Durably raises the layout version of the data directory, if `log` requires that.
     pub(super) async fn prepare_layout(&self, log: LogId) -> Result<(), Refusal> {
-        if log.companion_kind().is_none() || self.companions.has_layout.get() {
+        self.prepare_mirror_layout().await?;
+        match log.companion_kind() {
+            Some(_) => {
+                self.raise_layout(&self.companions.has_layout, admit_companions)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Durably raises the layout version of the data directory, if the cluster has had a mirror.
+    pub async fn prepare_mirror_layout(&self) -> Result<(), Refusal> {
+        if self.metadata.cluster().feature_level() < MIRRORS {
+            return Ok(());
+        }
+        self.raise_layout(&self.companions.has_mirror_layout, admit_mirrors)
+            .await
+    }
+
+    async fn raise_layout(
+        &self,
+        is_raised: &Cell<bool>,
+        raise: fn(&Path) -> Result<(), DataDirError>,
+    ) -> Result<(), Refusal> {
+        if is_raised.get() {
             return Ok(());
         }
         let directory = self.config().data_dir.clone();
-        let raised = blocking(move || admit_companions(&directory)).await;
-        raised.map_err(|error| {
-            millrace_log::error!(%error, "cannot enable companion logs in the data directory");
+        blocking(move || raise(&directory)).await.map_err(|error| {
+            millrace_log::error!(%error, "cannot raise the layout version of the data directory");
             Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
         })?;
-        self.companions.has_layout.set(true);
+        is_raised.set(true);
         Ok(())
     }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::{
     BrokerId, CleanupPolicy, Companion, Companions, CompressionType, ErrorCode, LeaderEpoch, LogId,
-    MAX_BATCH_LEN, SHORT_BATCH_LEN, TimestampType, TopicId, TopicSettings, is_internal_topic,
+    MAX_BATCH_LEN, MirrorStage, SHORT_BATCH_LEN, TimestampType, TopicId, TopicSettings,
+    is_internal_topic,
 };
 use millrace_replication::cluster::{
     BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FORMER_FOUNDINGS_SETTING,
@@ -70,7 +71,9 @@ impl MetadataImage {
                 }
                 Changed::BrokerConfigs(_) => are_defaults_others = true,
                 Changed::NamedConfigs(owner)
-                    if owner.kind == NamedKind::Broker && !owner.holds_pins() =>
+                    if owner.kind == NamedKind::Broker
+                        && !owner.holds_pins()
+                        && !owner.holds_mirrors() =>
                 {
                     are_defaults_others = true;
                 }
@@ -139,7 +142,13 @@ impl MetadataImage {
     pub fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
-        check_writable(topic)?;
+        // The partition rejects these batches, so that it keeps each producer's retries in order.
+        if !matches!(
+            topic.mirror_stage(),
+            Some(MirrorStage::Draining | MirrorStage::Sealing)
+        ) {
+            check_writable(topic)?;
+        }
         Ok(self.known_settings(topic, log.companion_kind()))
     }
 
@@ -162,6 +171,11 @@ impl MetadataImage {
             let settings = of_topic(&self.defaults(), topic);
             Rc::new(match kind {
                 Some(kind) => of_companion(settings, kind),
+                // Frames are larger than the source's batches, and its log start offset is followed.
+                None if topic.mirror_stage().is_some() => TopicSettings {
+                    retention_bytes: None,
+                    ..settings
+                },
                 None => settings,
             })
         }))
@@ -363,6 +377,7 @@ fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
         compression_type: CompressionType::Producer,
         remote_storage_activated: false,
         remote_storage_source: None,
+        mirror: None,
         retention_bytes: None,
         retention_ms: None,
         write_caching: false,

@@ -183,7 +183,7 @@ impl Shard {
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
                 // Per-broker entries record disk faults.
                 Changed::BrokerConfigs(Some(_)) => brokers_changed = true,
-                Changed::NamedConfigs(owner) if owner.holds_pins() => {}
+                Changed::NamedConfigs(owner) if owner.holds_pins() || owner.holds_mirrors() => {}
                 Changed::NamedConfigs(owner) => match owner.kind {
                     NamedKind::Broker => {
                         self.apply_settings(None);

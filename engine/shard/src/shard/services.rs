@@ -116,6 +116,8 @@ pub enum BlockedClients {
     All,
     /// Share groups, or producers of delayed records.
     Queues,
+    /// Consumers of a mirror topic, who get no new records.
+    Mirror,
 }
 
 /// An entry of a shard's connection listing.

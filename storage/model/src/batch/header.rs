@@ -215,8 +215,10 @@ impl BatchHeader {
     #[must_use]
     pub fn largest_timestamp(&self) -> Timestamp {
         match self.attributes.timestamp_type() {
-            TimestampType::CreateTime => self.max_timestamp.max(self.base_timestamp),
-            TimestampType::LogAppendTime => self.max_timestamp,
+            TimestampType::CreateTime if !self.attributes.has_delete_horizon() => {
+                self.max_timestamp.max(self.base_timestamp)
+            }
+            _ => self.max_timestamp,
         }
     }
 

@@ -10,6 +10,7 @@ mod compacted;
 mod encode;
 mod header;
 mod marker;
+mod mirrored;
 mod produced;
 
 pub use compacted::{EMPTY_FRAME_LEN, EmptyFrame, FrameFilter};

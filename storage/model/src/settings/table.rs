@@ -90,6 +90,8 @@ macro_rules! table {
             pub remote_storage_activated: bool,
             /// The name of the store that a read-only topic is read from.
             pub remote_storage_source: Option<String>,
+            /// The state of a topic that is a mirror or has been.
+            pub mirror: Option<Box<super::MirrorState>>,
             /// Configured values that differ from the effective ones: settings that Millrace
             /// ignores, and values outside the range that the log supports.
             pub asked: BTreeMap<&'static str, String>,
@@ -102,6 +104,7 @@ macro_rules! table {
                     compression_levels: CompressionLevels::default(),
                     remote_storage_activated: false,
                     remote_storage_source: None,
+                    mirror: None,
                     asked: BTreeMap::new(),
                 }
             }

@@ -3,7 +3,7 @@
 //! Earlier releases stored `remote.storage.enable=true` without effect. A topic is therefore tiered
 //! only if it also has [`TIERING_ACTIVATED`], which a broker adds when it accepts the setting.
 
-use super::{SettingError, TopicSettings, setting_error};
+use super::{MIRROR_STATE, MirrorState, SettingError, TopicSettings, setting_error};
 
 /// The topic setting that enables tiered storage.
 pub const TIERING_ENABLE: &str = "remote.storage.enable";
@@ -21,7 +21,7 @@ impl TopicSettings {
     /// Returns whether `name` is an override that clients can neither see nor set.
     #[must_use]
     pub fn is_internal(name: &str) -> bool {
-        [TIERING_ACTIVATED, TIERING_SOURCE].contains(&name)
+        [TIERING_ACTIVATED, TIERING_SOURCE, MIRROR_STATE].contains(&name)
     }
 
     /// Returns these settings with tiered storage enabled.
@@ -124,6 +124,7 @@ impl TopicSettings {
         match name {
             TIERING_ACTIVATED => self.remote_storage_activated = true,
             TIERING_SOURCE => self.remote_storage_source = Some(value.to_owned()),
+            MIRROR_STATE => self.mirror = MirrorState::parse(value).map(Box::new),
             _ => return false,
         }
         true

@@ -11,6 +11,9 @@ use crate::segment::{Closing, Segment, Stage};
 use crate::{AppendError, Appended, Latch};
 use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
 
+/// The number of producers above which they expire during a copy, and not only in maintenance.
+const MANY_PRODUCERS: usize = 1_000;
+
 impl<D: Disk> State<D> {
     /// See [`crate::Log::append`] and [`crate::Log::append_batch`].
     pub(crate) fn append(
@@ -182,13 +185,22 @@ impl<D: Disk> State<D> {
         if is_planted(Planted::ForgottenSequences) {
             frame.producer = None;
         }
+        self.take_copy(&frame);
+        Ok(())
+    }
+
+    /// Accepts a staged frame of another log, which may have compacted it.
+    pub(in crate::log) fn take_copy(&mut self, frame: &FrameSummary) {
         if self.settings.cleanup_policy.compacts()
             && frame.base.plus(frame.records.into()) < frame.next
         {
             self.tiering.copied_compacted_end = frame.next;
         }
-        self.take(&frame);
-        Ok(())
+        self.take(frame);
+        // A copy meets years of producers within seconds, and a segment's footer has them all.
+        if self.producers.len() > MANY_PRODUCERS {
+            self.expire_producers();
+        }
     }
 
     /// Copies a leader's frame into the append buffer and validates it there.

@@ -21,6 +21,7 @@ mod hist;
 mod interrupt;
 pub mod lines;
 mod metrics;
+mod mirror;
 mod offline;
 mod offsets;
 mod order;
@@ -83,6 +84,9 @@ enum Command {
     /// Work with data directories and tiered storage, and restore topics or a cluster.
     #[command(subcommand)]
     Storage(storage::StorageCommand),
+    /// Copy the topics of another cluster at the same offsets, and promote the copies.
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     /// List, describe and abort transactions, and find those that block consumers.
     #[command(subcommand, alias = "transaction")]
     Transactions(transactions::TransactionsCommand),
@@ -250,6 +254,7 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Group(command) => group::run(client, command, output).await,
         Command::Queue(command) => queue::run(client, command, output).await,
         Command::Storage(command) => storage::run(client, command, output).await,
+        Command::Mirror(command) => mirror::run(client, command, output).await,
         Command::Transactions(command) => transactions::run(client, command, output).await,
         Command::Cluster(command) => cluster::run(client, command, output).await,
         Command::User(command) => user::run(client, command, output).await,

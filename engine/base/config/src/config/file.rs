@@ -69,7 +69,7 @@ pub(super) fn read_secret(path: &Path) -> Result<String, String> {
 }
 
 /// Converts CRLF and CR to LF. Java ends a line at each of them.
-fn with_line_feeds(text: &str) -> String {
+pub(super) fn with_line_feeds(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 

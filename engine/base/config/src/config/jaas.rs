@@ -51,6 +51,11 @@ pub(super) struct Module {
 }
 
 impl Module {
+    pub(super) fn option(&self, name: &str) -> Option<&Password> {
+        let found = self.options.iter().rfind(|(it, _)| it == name);
+        found.map(|(_, value)| value)
+    }
+
     pub(super) fn has_users(&self) -> bool {
         let mut names = self.options.iter();
         names.any(|(name, _)| name.starts_with(USER_PREFIX))
@@ -125,11 +130,7 @@ pub(super) fn users(modules: &[Module]) -> Result<BTreeMap<String, Password>, St
 /// Returns the password with which the broker itself logs in through a module of this class.
 pub(super) fn own_password(modules: &[Module], class: &str) -> Option<Password> {
     let module = modules.iter().find(|module| module.class == class)?;
-    let (_, password) = module
-        .options
-        .iter()
-        .rfind(|(name, _)| name == "password")?;
-    Some(password.clone())
+    module.option("password").cloned()
 }
 
 /// Returns whether a password is a `${...}` placeholder.

@@ -24,6 +24,7 @@ use super::groups::Assignors;
 use super::hosts::Hosts;
 use super::listeners::KafkaListener;
 use super::log_level::LogLevel;
+use super::mirrors::MirrorSources;
 use super::security::{Security, SuperUsers};
 use super::stated::{Layer, Report};
 use super::stores::{
@@ -461,6 +462,11 @@ settings! {
     log_scrub_interval: Unlimited<Period> = "log.scrub.interval.ms", "7d", Live;
     /// Maximum bytes per second that the periodic validation reads, for the whole broker.
     log_scrub_rate: ByteSize = "log.scrub.bytes.per.second", "8MiB", Live;
+    /// Clusters that can be mirrored, or none: a comma-separated list of NAME=FILE. Each file has the
+    /// settings of a Kafka client, and is read again for every new connection.
+    mirror_sources: MirrorSources = "mirror.sources", "none", Live;
+    /// Maximum bytes per second that the broker copies from the sources of mirrors, or -1.
+    mirror_rate: Unlimited<ByteSize> = "mirror.max.bytes.per.second", "-1", Live;
 
     /// Default of cleanup.policy: delete (old segments are deleted), compact (the latest record of
     /// each key is kept), or compact,delete.

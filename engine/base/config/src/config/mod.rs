@@ -42,6 +42,7 @@ mod listeners;
 mod live;
 mod log_level;
 mod manual;
+mod mirrors;
 mod older_kafka;
 pub mod properties;
 mod quorum;
@@ -71,6 +72,7 @@ pub use listeners::{KafkaListener, ListenerProtocol};
 pub use live::differences;
 pub use log_level::{KAFKA_LEVELS, LogLevel, ROOT_LOGGER};
 pub use manual::manual;
+pub use mirrors::{ClientSettings, MirrorSources};
 pub use security::{Security, SuperUsers};
 pub use stores::{
     StoreConfig, StoreCredentials, StoreEncryption, StoreEndpoint, StoreRegion, StoreSources,

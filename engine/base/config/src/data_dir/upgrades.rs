@@ -8,7 +8,7 @@ use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use super::layout::{
     LAYOUT_WITH_COMPANIONS, LAYOUT_WITH_EVICTION_HOLDS, LAYOUT_WITH_EVICTIONS,
-    LAYOUT_WITH_JOURNALS, LAYOUT_WITH_TRANSACTIONS,
+    LAYOUT_WITH_JOURNALS, LAYOUT_WITH_MIRRORS, LAYOUT_WITH_TRANSACTIONS,
 };
 use super::meta::{META, Meta, write_meta};
 
@@ -57,6 +57,15 @@ pub fn admit_evictions(directory: &Path) -> Result<(), DataDirError> {
 /// `meta.properties` is corrupt, or an I/O error occurred.
 pub fn admit_eviction_holds(directory: &Path) -> Result<(), DataDirError> {
     raise_layout(directory, LAYOUT_WITH_EVICTION_HOLDS)
+}
+
+/// Durably raises the layout version of this process's data directory so that it may contain
+/// mirror topics. Does nothing if the version is already high enough.
+///
+/// # Errors
+/// `meta.properties` is corrupt, or an I/O error occurred.
+pub fn admit_mirrors(directory: &Path) -> Result<(), DataDirError> {
+    raise_layout(directory, LAYOUT_WITH_MIRRORS)
 }
 
 fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {

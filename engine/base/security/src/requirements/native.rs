@@ -146,7 +146,7 @@ impl NativeApi {
             Request::Metrics | Request::Observe { .. } => Self::Observe,
             Request::Group(request) => Self::of_group(request),
             Request::Queue(request) => Self::of_queue(request),
-            Request::Restore(_) => Self::AlterCluster,
+            Request::Restore(_) | Request::Mirror(_) => Self::AlterCluster,
             Request::Logs(request) => match **request {
                 LogRequest::Scrub { .. } => Self::AlterCluster,
                 LogRequest::Describe(_) | LogRequest::Read { .. } => Self::BetweenBrokers,

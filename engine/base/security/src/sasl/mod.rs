@@ -24,6 +24,7 @@
 
 mod bound;
 mod check;
+mod client;
 mod delegated;
 mod exchange;
 mod jaas;
@@ -37,6 +38,7 @@ mod session;
 
 pub use bound::{BoundLogin, BoundUser};
 pub use check::{CheckedPassword, JaasCheck, PasswordCheck};
+pub use client::{ClientCredentials, ClientLogin};
 pub use delegated::{DelegationVerifier, TokenLogin};
 pub use exchange::LoginFailure;
 pub use jaas::JaasUsers;

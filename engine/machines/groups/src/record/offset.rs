@@ -67,7 +67,7 @@ impl OffsetValue {
         let commit_timestamp = Timestamp(value.i64()?);
         let expire_timestamp = match version {
             WITH_EXPIRY => Some(value.i64()?)
-                .filter(|expiry| *expiry >= 0)
+                .filter(|expiry| *expiry >= 0 || *expiry == crate::offsets::COPIED.0)
                 .map(Timestamp),
             _ => None,
         };

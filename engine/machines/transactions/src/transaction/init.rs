@@ -59,7 +59,7 @@ impl Transaction {
 
     /// Returns a new producer id and epoch that fences all earlier holders of this id.
     fn next(&self, ids: &mut ProducerIds) -> Result<Producer, ErrorCode> {
-        if !self.producer.is_exhausted() {
+        if !self.producer.is_exhausted() && self.producer.id.0 >= ids.lowest {
             return Ok(self.producer.next());
         }
         let id = ids.take().ok_or(ErrorCode::CoordinatorLoadInProgress)?;

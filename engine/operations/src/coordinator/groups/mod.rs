@@ -556,6 +556,7 @@ fn group_of(request: &Request) -> Option<&str> {
         | Request::Share { group, .. }
         | Request::Delete { group }
         | Request::Describe { group, .. } => Some(group),
+        Request::CopyOffsets { commit, .. } => Some(&commit.group),
         Request::CommitInTransaction(commit) => Some(&commit.commit.group),
         Request::List | Request::EndTransaction { .. } => None,
     }

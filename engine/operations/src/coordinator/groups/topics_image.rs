@@ -119,7 +119,9 @@ impl Images {
             offsets.all(|offset| is_known(&offset.topic, offset.partition))
         };
         match request {
-            Request::Commit(commit) => are_known(&commit.offsets),
+            Request::Commit(commit) | Request::CopyOffsets { commit, .. } => {
+                are_known(&commit.offsets)
+            }
             Request::CommitInTransaction(commit) => are_known(&commit.commit.offsets),
             Request::StreamsHeartbeat(heartbeat) => {
                 let mut names = heartbeat.topology.iter().flat_map(|it| it.topics());

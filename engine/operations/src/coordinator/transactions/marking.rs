@@ -69,9 +69,7 @@ type At = (usize, usize);
 
 fn is_read_only(shard: &Shard, log: LogId) -> bool {
     let cluster = shard.metadata().cluster();
-    cluster
-        .topic(log.topic)
-        .is_some_and(|it| it.remote_source().is_some())
+    cluster.topic(log.topic).is_some_and(|it| it.is_read_only())
 }
 
 /// Writes markers and returns an error code for each partition of each. On return, the successful

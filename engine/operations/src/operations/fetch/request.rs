@@ -284,7 +284,7 @@ fn diverging(partition: &Partition, last_fetched: LeaderEpoch, offset: Offset) -
     let (epoch, end) = match last_fetched == partition.leader_epoch() {
         // The log knows an epoch only once it has records from it.
         true => (last_fetched, log.accepted_end()),
-        false => log.end_offset_for_epoch(last_fetched),
+        false => partition.end_offset_for_client_epoch(last_fetched),
     };
     (epoch < last_fetched || end < offset).then_some(Portion::Diverging(epoch, end))
 }

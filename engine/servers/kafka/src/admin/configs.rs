@@ -15,7 +15,8 @@ use millrace_kafka::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use millrace_model::{ErrorCode, TopicName, TopicSettings};
+use millrace_model::{ErrorCode, MirrorStage, TopicName, TopicSettings};
+use millrace_operations::mirror::MIRROR_ORIGIN;
 use millrace_operations::operations::broker_settings::without_credentials;
 use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
 use millrace_operations::operations::names::is_legal;
@@ -284,7 +285,19 @@ fn topic_configs(
         let chain = topic_chain(layers, name, &value, overrides(topic, name));
         wants.described(Described::of(setting, wants), Some(value), chain)
     });
-    Ok(described.collect())
+    // Only a cluster that mirrors back asks for the origin, and does so by name.
+    let origin = (topic.mirror())
+        .filter(|state| state.stage == MirrorStage::Promoted && wants.keys.contains(MIRROR_ORIGIN))
+        .map(|state| {
+            let setting = Described {
+                name: MIRROR_ORIGIN.to_owned(),
+                kind: Kind::String,
+                read_only: true,
+                documentation: None,
+            };
+            wants.described(setting, Some(state.source_id.to_string()), Vec::new())
+        });
+    Ok(described.chain(origin).collect())
 }
 
 fn broker_configs(

@@ -192,9 +192,11 @@ pub fn retention_defaults(defaults: &TopicSettings) -> SettingValues {
         .collect()
 }
 
+/// Omits the state of a mirror, so that a restored topic is writable.
 fn values(overrides: &[Override]) -> SettingValues {
     overrides
         .iter()
+        .filter(|it| it.name != millrace_model::MIRROR_STATE)
         .map(|it| (it.name.clone(), it.value.clone()))
         .collect()
 }

@@ -1,0 +1,301 @@
+//! The sources of mirrors, and the Kafka client files that describe them.
+//!
+//! The files have the settings of the Java client or of librdkafka. Errors never quote a value that
+//! may be a secret.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use millrace_model::Secret;
+use millrace_net::tls::{ClientTls, KeySource, Password, TrustSource};
+use millrace_security::sasl::{ClientCredentials, Mechanism};
+
+use super::value::{Expected, Setting, is_none};
+use super::{file, jaas, properties};
+
+/// Maximum length of a source's name.
+const MAX_NAME_LEN: usize = 64;
+
+/// The value of `mirror.sources`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorSources(BTreeMap<String, PathBuf>);
+
+impl MirrorSources {
+    /// Returns the client file of a source.
+    #[must_use]
+    pub fn file(&self, name: &str) -> Option<&Path> {
+        self.0.get(name).map(PathBuf::as_path)
+    }
+}
+
+impl Setting for MirrorSources {
+    fn parse(text: &str) -> Result<Self, Expected> {
+        const EXPECTED: &str = "none, or a comma-separated list of NAME=FILE with different names of \
+            up to 64 letters, digits, `-`, `_` and `.`";
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+        let mut sources = BTreeMap::new();
+        let entries = text.split(',').filter(|it| !it.trim().is_empty());
+        for entry in entries.filter(|_| !is_none(text)) {
+            let (name, path) = entry.split_once('=').ok_or(EXPECTED)?;
+            let (name, path) = (name.trim(), path.trim());
+            let is_valid = (1..=MAX_NAME_LEN).contains(&name.len()) && name.chars().all(is_allowed);
+            if !is_valid || path.is_empty() || sources.insert(name.into(), path.into()).is_some() {
+                return Err(EXPECTED.into());
+            }
+        }
+        Ok(Self(sources))
+    }
+
+    fn text(&self) -> String {
+        let entries = self.0.iter();
+        let entries = entries.map(|(name, path)| format!("{name}={}", path.display()));
+        match self.0.is_empty() {
+            true => "none".to_owned(),
+            false => Vec::from_iter(entries).join(","),
+        }
+    }
+}
+
+/// How to connect to a Kafka cluster.
+#[derive(Clone, Debug)]
+pub struct ClientSettings {
+    /// The hosts and ports of `bootstrap.servers`. There is at least one.
+    pub bootstrap: Vec<(String, u16)>,
+    /// `client.id`.
+    pub client_id: String,
+    /// The TLS configuration, if the protocol has TLS.
+    pub tls: Option<ClientTls>,
+    /// The credentials, if the protocol has SASL.
+    pub credentials: Option<ClientCredentials>,
+    /// The names of the file's settings that have no effect.
+    pub unused: Vec<String>,
+}
+
+impl ClientSettings {
+    /// Reads a client file and the key stores that it names.
+    ///
+    /// # Errors
+    /// A message that names the file and the cause.
+    pub fn load(path: &Path) -> Result<Self, String> {
+        let text = file::read(path).map_err(|error| error.to_string())?;
+        let entries = properties::parse(&file::with_line_feeds(&text)).into_iter();
+        let file = ClientFile {
+            entries: entries.collect(),
+            directory: path.parent().unwrap_or(path),
+        };
+        let settings = file.settings();
+        settings.map_err(|why| format!("{}: {why}", path.display()))
+    }
+}
+
+/// The settings of a file that have not been used yet.
+struct ClientFile<'a> {
+    entries: BTreeMap<String, String>,
+    directory: &'a Path,
+}
+
+impl ClientFile<'_> {
+    fn settings(mut self) -> Result<ClientSettings, String> {
+        let protocol = self.take("security.protocol").unwrap_or_default();
+        let (has_sasl, has_tls) = match protocol.to_ascii_uppercase().as_str() {
+            "" | "PLAINTEXT" => (false, false),
+            "SSL" => (false, true),
+            "SASL_PLAINTEXT" => (true, false),
+            "SASL_SSL" => (true, true),
+            _ => Err("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?,
+        };
+        // A line of a password that lacks its backslash also looks like a setting.
+        let is_name = |name: &String| {
+            let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'.';
+            name == "acks" || name.contains('.') && name.bytes().all(is_allowed)
+        };
+        Ok(ClientSettings {
+            bootstrap: self.bootstrap()?,
+            client_id: self.take("client.id").unwrap_or("millrace-mirror".into()),
+            tls: has_tls.then(|| self.tls()).transpose()?,
+            credentials: has_sasl.then(|| self.credentials()).transpose()?,
+            unused: self.entries.into_keys().filter(is_name).collect(),
+        })
+    }
+
+    fn bootstrap(&mut self) -> Result<Vec<(String, u16)>, &'static str> {
+        const EXPECTED: &str = "bootstrap.servers must be a comma-separated list of HOST:PORT";
+        let servers = self.take("bootstrap.servers");
+        let servers = servers.or_else(|| self.take("metadata.broker.list"));
+        let servers = servers.unwrap_or_default();
+        let parse = |server: &str| {
+            let (host, port) = server.rsplit("://").next()?.rsplit_once(':')?;
+            let host = host.trim_matches(['[', ']']);
+            let is_host = !host.is_empty() && !host.contains(['@', '/']);
+            Some((host.to_owned(), port.parse().ok()?)).filter(|_| is_host)
+        };
+        let servers = servers.split([',', ' ']).filter(|it| !it.is_empty());
+        let servers: Option<Vec<_>> = servers.map(parse).collect();
+        servers.filter(|it| !it.is_empty()).ok_or(EXPECTED)
+    }
+
+    fn tls(&mut self) -> Result<ClientTls, String> {
+        // The content of a store determines its format.
+        self.take("ssl.truststore.type");
+        self.take("ssl.keystore.type");
+        let password = self.password("ssl.truststore.password");
+        let store = self.path("ssl.truststore.location");
+        let trust = match store.or_else(|| self.path("ssl.ca.location")) {
+            Some(path) => Some(TrustSource::Store { path, password }),
+            None => self
+                .take("ssl.truststore.certificates")
+                .map(TrustSource::InlinePem),
+        };
+        let key = self.key()?;
+        let algorithm = self.entries.remove("ssl.endpoint.identification.algorithm");
+        let algorithm = algorithm.map(|it| properties::unquoted(it.trim()).to_ascii_lowercase());
+        let verifies_name = match algorithm.as_deref() {
+            None | Some("https") => true,
+            Some("" | "none") => false,
+            Some(_) => Err("ssl.endpoint.identification.algorithm must be https or empty")?,
+        };
+        ClientTls::load(trust.as_ref(), key.as_ref(), verifies_name).map_err(|it| it.to_string())
+    }
+
+    fn key(&mut self) -> Result<Option<KeySource>, &'static str> {
+        let key_password = self.password("ssl.key.password");
+        if let Some(path) = self.path("ssl.keystore.location") {
+            return Ok(Some(KeySource::Store {
+                path,
+                password: self.password("ssl.keystore.password"),
+                key_password,
+            }));
+        }
+        let files = (
+            self.path("ssl.certificate.location"),
+            self.path("ssl.key.location"),
+        );
+        let inline = (
+            self.take("ssl.keystore.certificate.chain"),
+            self.password("ssl.keystore.key"),
+        );
+        Ok(Some(match (files, inline) {
+            ((None, None), (None, None)) => return Ok(None),
+            ((Some(certificate), Some(key)), _) => KeySource::PemFiles {
+                certificate,
+                key,
+                key_password,
+            },
+            (_, (Some(certificate), Some(key))) => KeySource::InlinePem {
+                certificate,
+                key,
+                key_password,
+            },
+            _ => return Err("a client certificate needs both a certificate and a key"),
+        }))
+    }
+
+    fn credentials(&mut self) -> Result<ClientCredentials, String> {
+        let name = self.take("sasl.mechanism");
+        let name = name.or_else(|| self.take("sasl.mechanisms"));
+        let scram = match name.and_then(|it| Mechanism::from_name(&it.to_ascii_uppercase())) {
+            Some(Mechanism::Plain) => None,
+            Some(Mechanism::Scram(hash)) => Some(hash),
+            _ => Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")?,
+        };
+        let (user, password) = match self.take(jaas::INLINE) {
+            Some(text) => {
+                let modules = jaas::parse_modules(&text);
+                let modules = modules.map_err(|why| format!("{}: {why}", jaas::INLINE))?;
+                let option = |name| modules.first()?.option(name).cloned();
+                (option("username"), option("password"))
+            }
+            None => (
+                self.password("sasl.username"),
+                self.password("sasl.password"),
+            ),
+        };
+        let (user, password) = user.zip(password).ok_or(
+            "SASL needs a username and a password in sasl.jaas.config, or sasl.username and sasl.password",
+        )?;
+        if jaas::is_placeholder(&password) {
+            return Err("the password is a ${...} placeholder, which is not resolved".into());
+        }
+        Ok(ClientCredentials {
+            scram,
+            user: user.expose().to_owned(),
+            password: Secret::from(password.expose().to_owned()),
+        })
+    }
+
+    fn take(&mut self, name: &str) -> Option<String> {
+        let value = self.entries.remove(name)?;
+        Some(properties::unquoted(value.trim()).to_owned()).filter(|it| !it.is_empty())
+    }
+
+    fn password(&mut self, name: &str) -> Option<Password> {
+        let value = self.entries.remove(name)?;
+        Some(Password::new(value.trim())).filter(|it| !it.expose().is_empty())
+    }
+
+    /// Resolves a relative path from the working directory, as clients do, or else from the file.
+    fn path(&mut self, name: &str) -> Option<PathBuf> {
+        let path = PathBuf::from(self.take(name)?);
+        Some(match path.exists() {
+            true => path,
+            false => self.directory.join(path),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<ClientSettings, String> {
+        let entries = properties::parse(text).into_iter().collect();
+        let directory = Path::new(".");
+        ClientFile { entries, directory }.settings()
+    }
+
+    #[test]
+    fn files_of_java_and_librdkafka_give_the_same_credentials() {
+        let common = "bootstrap.servers = SASL_PLAINTEXT://a:1, [::1]:2 \nsecurity.protocol=sasl_plaintext\nsession.timeout.ms=1\n";
+        for login in [
+            "sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\n  username='ann' \\\n  password=\"p=w\";",
+            "sasl.mechanisms=scram-sha-256\nsasl.username=ann\nsasl.password=p=w",
+        ] {
+            let settings = parse(&format!("{common}{login}")).unwrap();
+            assert_eq!(settings.bootstrap, [("a".into(), 1), ("::1".into(), 2)]);
+            assert_eq!(settings.unused, ["session.timeout.ms"]);
+            let credentials = settings.credentials.unwrap();
+            assert_eq!(credentials.mechanism(), "SCRAM-SHA-256");
+            assert_eq!(credentials.user, "ann");
+            assert_eq!(credentials.password.expose(), b"p=w");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_setting_and_no_secret() {
+        let sasl = "bootstrap.servers=a:1\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=";
+        for (text, setting) in [
+            ("bootstrap.servers=ann:hunter2@a:1", "bootstrap.servers"),
+            ("security.protocol=hunter2", "security.protocol"),
+            (&format!("{sasl}GSSAPI"), "sasl.mechanism"),
+            (
+                &format!("{sasl}PLAIN\nsasl.jaas.config=M required password=\"hunter2"),
+                "sasl.jaas.config",
+            ),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(
+                error.contains(setting) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn sources_have_distinct_names_without_spaces() {
+        let sources = MirrorSources::parse("old = a.properties, b=/etc/b").unwrap();
+        assert_eq!(sources.text(), "b=/etc/b,old=a.properties");
+        for text in ["a.properties", "a b=c", "a=b,a=c", "a="] {
+            assert!(MirrorSources::parse(text).is_err(), "{text}");
+        }
+    }
+}

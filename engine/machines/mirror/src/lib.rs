@@ -1,0 +1,20 @@
+//! The decisions of mirroring. This crate is pure: it does no I/O and reads no clock.
+//!
+//! | file | decides |
+//! | --- | --- |
+//! | `cursor` | what a partition fetches and appends, and when it must stop |
+//! | `batches` | whether batches are valid, and whether two logs agree |
+//! | `session` | the incremental Fetch requests to one broker (KIP-227) |
+//! | `selection` | which topics, groups and settings are copied |
+//!
+//! **Invariant:** no decision removes a local record, except below the source's log start offset.
+
+mod batches;
+mod cursor;
+mod selection;
+mod session;
+
+pub use batches::{Comparison, compare, empty_batch, split};
+pub use cursor::{Cursor, Fault, LocalLog, Plan, SourceOffsets, Step};
+pub use selection::{Pattern, SourceSettings, exclusion};
+pub use session::{FetchPosition, FetchSession, SourcePartition};

@@ -1,0 +1,268 @@
+//! Makes this cluster's ACLs and quotas equal to the source's. Passwords cannot be read there.
+//!
+//! **Invariant:** the principal that requests a copy keeps its ACLs, and ALTER on the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use millrace_console::mirror::AccessChanges;
+use millrace_kafka::{
+    AclCreation, AlterQuotaEntry, AlterQuotaOperation, DescribeAclsRequest,
+    DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
+};
+use millrace_latency::words::visible;
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Acl, AclFilter, Command, Operation, QuotaChange, QuotaEntity};
+use millrace_security::Principal;
+use millrace_security::quota::{altered_quotas, entity_to_wire};
+use millrace_security::rules::{Policy, Resource, Rules, Subject, created_acl};
+use millrace_shard::shard::Shard;
+
+use super::client::SourceClient;
+use super::connection::check;
+use super::failure;
+use crate::operations::rules::{self, format_acl};
+use crate::operations::{Caller, Intent, quotas};
+
+/// The value of a filter's field that matches everything.
+const ANY: i8 = 1;
+
+/// Maximum changes and warnings in a report, and ACLs in a command.
+const MAX_LISTED: usize = 1_000;
+const ACLS_PER_COMMAND: usize = 500;
+
+/// The changes that would make this cluster's access control equal to the source's.
+#[derive(Default)]
+pub(super) struct AccessPlan {
+    add: Vec<Acl>,
+    remove: Vec<Acl>,
+    quotas: BTreeMap<QuotaEntity, Vec<QuotaChange>>,
+    warnings: Vec<String>,
+}
+
+impl AccessPlan {
+    /// Compares the clusters. What the source does not report stays as it is.
+    pub(super) async fn of(shard: &Shard, client: &mut SourceClient, owner: &Principal) -> Self {
+        let mut plan = Self::default();
+        let results = [
+            ("ACLs", plan.compare_acls(shard, client, owner).await),
+            ("quotas", plan.compare_quotas(shard, client).await),
+            ("users", plan.compare_users(shard, client).await),
+        ];
+        for (what, result) in results {
+            let warning = |error: Refusal| format!("{what} are not compared: {}", error.message);
+            plan.warnings.extend(result.err().map(warning));
+        }
+        plan
+    }
+
+    pub(super) fn report(&self) -> AccessChanges {
+        let added = self
+            .add
+            .iter()
+            .map(|it| format!("add ACL: {}", format_acl(it)));
+        let removed = self
+            .remove
+            .iter()
+            .map(|it| format!("remove ACL: {}", format_acl(it)));
+        let quotas = self.quotas.iter().flat_map(|(entity, changes)| {
+            let parts = entity_to_wire(entity)
+                .into_iter()
+                .map(|it| match it.entity_name {
+                    Some(name) => format!("{} {name:?}", it.entity_type),
+                    None => format!("default {}", it.entity_type),
+                });
+            let entity = Vec::from_iter(parts).join(", ");
+            changes.iter().map(move |it| match it.amount {
+                Some(amount) => format!("set quota of {entity}: {}={}", it.key, amount.get()),
+                None => format!("remove quota of {entity}: {}", it.key),
+            })
+        });
+        let changes = added.chain(removed).chain(quotas);
+        AccessChanges {
+            count: changes.clone().count(),
+            changes: changes.take(MAX_LISTED).collect(),
+            warnings: self.warnings.iter().take(MAX_LISTED).cloned().collect(),
+        }
+    }
+
+    pub(super) async fn apply(
+        self,
+        shard: &Shard,
+        caller: &Caller<'_>,
+        owner: (&Principal, IpAddr),
+    ) -> Result<(), Refusal> {
+        self.refuse_lockout(shard, owner)?;
+        // Additions come first, so that no resource is without ACLs in between.
+        for acls in self.add.chunks(ACLS_PER_COMMAND) {
+            rules::exchange(shard, caller, Vec::new(), acls.to_vec()).await?;
+        }
+        for acls in self.remove.chunks(ACLS_PER_COMMAND) {
+            let filters = acls.iter().map(AclFilter::exactly).collect();
+            rules::exchange(shard, caller, filters, Vec::new()).await?;
+        }
+        for (entity, changes) in self.quotas {
+            quotas::alter(shard, caller, entity, changes, Intent::Make).await?;
+        }
+        Ok(())
+    }
+
+    fn refuse_lockout(
+        &self,
+        shard: &Shard,
+        (principal, address): (&Principal, IpAddr),
+    ) -> Result<(), Refusal> {
+        if self.add.is_empty() && self.remove.is_empty() || !shard.access().setup().accepts_acls() {
+            return Ok(());
+        }
+        let (mut after, config) = (shard.metadata().cluster().clone(), shard.config());
+        let added = self
+            .add
+            .chunks(ACLS_PER_COMMAND)
+            .map(|it| (Vec::new(), it.to_vec()));
+        let removed = self.remove.chunks(ACLS_PER_COMMAND);
+        let removed = removed.map(|it| (it.iter().map(AclFilter::exactly).collect(), Vec::new()));
+        for (remove, add) in added.chain(removed) {
+            after.apply(after.applied().next(), &Command::AlterAcls { remove, add })?;
+        }
+        let policy = Policy {
+            super_users: config.super_users.0.clone(),
+            allow_everyone_if_no_acl_found: config.allow_everyone,
+        };
+        let subject = Subject { principal, address };
+        match Rules::new(&after, policy).allows(subject, Operation::Alter, Resource::CLUSTER) {
+            true => Ok(()),
+            false => Err(failure(format!(
+                "the source's ACLs would deny {:?} ALTER on this cluster; allow that here first, or use a super user",
+                principal.as_str()
+            ))),
+        }
+    }
+
+    async fn compare_acls(
+        &mut self,
+        shard: &Shard,
+        client: &mut SourceClient,
+        owner: &Principal,
+    ) -> Result<(), Refusal> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let response = client.call_any(shard, request).await?;
+        check(
+            response.error_code,
+            "DescribeAcls",
+            response.error_message.as_deref(),
+        )?;
+        let mut wanted = BTreeSet::new();
+        for resource in response.resources {
+            for acl in resource.acls {
+                let creation = AclCreation {
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.clone(),
+                    resource_pattern_type: resource.pattern_type,
+                    principal: acl.principal,
+                    host: acl.host,
+                    operation: acl.operation,
+                    permission_type: acl.permission_type,
+                };
+                // Leaving out a denial could expose records, so no ACL is copied then.
+                wanted.insert(created_acl(&creation).map_err(|error| {
+                    let name = visible(&creation.resource_name, 300);
+                    failure(format!(
+                        "an ACL for `{name}` is not supported: {}",
+                        error.message
+                    ))
+                })?);
+            }
+        }
+        for acl in shard.metadata().cluster().acls() {
+            if !wanted.remove(&**acl) && acl.principal != owner.as_str() {
+                self.remove.push(Acl::clone(acl));
+            }
+        }
+        self.add.extend(wanted);
+        Ok(())
+    }
+
+    async fn compare_quotas(
+        &mut self,
+        shard: &Shard,
+        client: &mut SourceClient,
+    ) -> Result<(), Refusal> {
+        let response = client
+            .call_any(shard, DescribeClientQuotasRequest::default())
+            .await?;
+        check(
+            response.error_code,
+            "DescribeClientQuotas",
+            response.error_message.as_deref(),
+        )?;
+        let mut wanted = BTreeMap::new();
+        for entry in response.entries.unwrap_or_default() {
+            for value in entry.values {
+                let operation = AlterQuotaOperation {
+                    key: value.key,
+                    value: value.value,
+                    remove: false,
+                };
+                let (entity, ops) = (entry.entity.clone(), vec![operation]);
+                match altered_quotas(&AlterQuotaEntry { entity, ops }) {
+                    Ok((entity, changes)) => {
+                        wanted.extend(
+                            changes
+                                .into_iter()
+                                .map(|it| ((entity.clone(), it.key), it.amount)),
+                        );
+                    }
+                    Err(error) => self
+                        .warnings
+                        .push(format!("a quota is not copied: {}", error.message)),
+                }
+            }
+        }
+        for (entity, values) in shard.metadata().cluster().quotas() {
+            for value in values {
+                let key = (entity.clone(), value.key.clone());
+                if *wanted.entry(key.clone()).or_default() == Some(value.amount) {
+                    wanted.remove(&key);
+                }
+            }
+        }
+        for ((entity, key), amount) in wanted {
+            self.quotas
+                .entry(entity)
+                .or_default()
+                .push(QuotaChange { key, amount });
+        }
+        Ok(())
+    }
+
+    async fn compare_users(
+        &mut self,
+        shard: &Shard,
+        client: &mut SourceClient,
+    ) -> Result<(), Refusal> {
+        let request = DescribeUserScramCredentialsRequest { users: None };
+        let response = client.call_any(shard, request).await?;
+        check(response.error_code, "DescribeUserScramCredentials", None)?;
+        let cluster = shard.metadata().cluster();
+        let missing = response
+            .results
+            .iter()
+            .filter(|it| cluster.credentials(&it.user).is_empty());
+        self.warnings.extend(missing.map(|it| {
+            format!(
+                "user {:?} exists only at the source, whose passwords cannot be read",
+                it.user
+            )
+        }));
+        Ok(())
+    }
+}

@@ -1,0 +1,244 @@
+//! A connection to one broker of a source, with one request in flight.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_lite::future::or;
+use millrace_config::config::ClientSettings;
+use millrace_kafka::{
+    ApiKey, ApiVersionsRequest, Call, FRAME_LEN_LEN, MetadataRequest, Request, RequestHeader,
+    Response, SaslAuthenticateRequest, SaslHandshakeRequest, Versions, decode_response,
+    encode_request_contiguous,
+};
+use millrace_latency::words::visible;
+use millrace_model::{ErrorCode, MAX_BATCH_LEN};
+use millrace_net::tcp::TcpClient;
+use millrace_replication::Refusal;
+use millrace_runtime::{blocking, detached, now, random_bits, sleep};
+
+use super::failure;
+
+/// Timeout for a connection, and for each part of a response.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Maximum length of a response. A Fetch response exceeds its limit by one batch at most.
+const MAX_RESPONSE_LEN: usize = MAX_BATCH_LEN + (16 << 20);
+
+/// Maximum characters of a text from the source in a message.
+const MAX_QUOTED: usize = 300;
+
+/// Later versions of these APIs add only what a mirror does not use.
+const HIGHEST_VERSIONS: [(ApiKey, i16); 2] = [(ApiKey::Fetch, 13), (ApiKey::OffsetFetch, 7)];
+
+/// The Fetch version of Kafka 2.1, which checks leader epochs and returns every codec.
+const LOWEST_FETCH_VERSION: i16 = 10;
+
+/// A host and a port.
+pub(super) type Address = (String, u16);
+
+/// An authenticated connection. After an error or a cancelled call, it must be dropped.
+pub(super) struct Connection {
+    stream: TcpClient,
+    /// `HOST:PORT`, for messages.
+    name: String,
+    settings: ClientSettings,
+    versions: Versions,
+    correlation_id: i32,
+    /// When the login must be repeated (KIP-368).
+    login_due: Option<Instant>,
+    pub(super) cluster_id: String,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        settings: &ClientSettings,
+        address: &Address,
+    ) -> Result<Self, Refusal> {
+        let name = format!("{}:{}", visible(&address.0, MAX_QUOTED), address.1);
+        let stream = connect(settings, address).await;
+        let stream = stream.map_err(|why| failure(format!("cannot connect to {name}: {why}")))?;
+        let mut this = Self {
+            stream,
+            name,
+            settings: settings.clone(),
+            versions: Versions::default(),
+            correlation_id: 0,
+            login_due: None,
+            cluster_id: String::new(),
+        };
+        let served = this.exchange(ApiVersionsRequest::default()).await;
+        let served = served.map_err(with_protocol_hint)?;
+        check(served.error_code, "ApiVersions", None)?;
+        this.versions = Versions::negotiate(&served, &HIGHEST_VERSIONS);
+        if this.versions.of(ApiKey::Fetch) < Some(LOWEST_FETCH_VERSION) {
+            return Err(this.error("a source must support Fetch version 10, as Kafka 2.1 does"));
+        }
+        this.log_in().await?;
+        let request = MetadataRequest {
+            allow_auto_topic_creation: false,
+            ..MetadataRequest::default()
+        };
+        let metadata = this.exchange(request).await.map_err(with_protocol_hint)?;
+        this.cluster_id = metadata.cluster_id.unwrap_or_default();
+        Ok(this)
+    }
+
+    pub(super) fn version(&self, api: ApiKey) -> Option<i16> {
+        self.versions.of(api)
+    }
+
+    pub(super) async fn call<R: Call>(&mut self, request: R) -> Result<R::Response, Refusal> {
+        self.call_up_to(i16::MAX, request).await
+    }
+
+    /// Like [`Self::call`], with at most the version `highest`.
+    pub(super) async fn call_up_to<R: Call>(
+        &mut self,
+        highest: i16,
+        request: R,
+    ) -> Result<R::Response, Refusal> {
+        if self.login_due.is_some_and(|due| now() >= due) {
+            Box::pin(self.log_in()).await?;
+        }
+        self.send(highest, request.into()).await.map(R::response)
+    }
+
+    async fn log_in(&mut self) -> Result<(), Refusal> {
+        let Some(credentials) = self.settings.credentials.clone() else {
+            return Ok(());
+        };
+        let mechanism = credentials.mechanism().to_owned();
+        let response = self.exchange(SaslHandshakeRequest { mechanism }).await?;
+        let offered = format!("its mechanisms are [{}]", response.mechanisms.join(", "));
+        check(response.error_code, "SaslHandshake", Some(&offered))?;
+        let nonce = random_bits().map_err(|error| self.error(error))?;
+        let (mut login, first) = credentials.login(&nonce);
+        let mut message = Some(first);
+        while let Some(auth_bytes) = message.map(Into::into) {
+            let response = self
+                .exchange(SaslAuthenticateRequest { auth_bytes })
+                .await?;
+            check(
+                response.error_code,
+                "the login",
+                response.error_message.as_deref(),
+            )?;
+            let lifetime = u32::try_from(response.session_lifetime_ms).ok();
+            let lifetime = lifetime.filter(|ms| *ms > 0);
+            self.login_due = lifetime.map(|ms| now() + Duration::from_millis(ms.into()) * 3 / 4);
+            let next;
+            (next, login) =
+                blocking(move || (login.step(response.auth_bytes.expose()), login)).await;
+            message = next.map_err(|why| self.error(why))?;
+        }
+        Ok(())
+    }
+
+    async fn exchange<R: Call>(&mut self, request: R) -> Result<R::Response, Refusal> {
+        self.send(i16::MAX, request.into()).await.map(R::response)
+    }
+
+    async fn send(&mut self, highest: i16, request: Request) -> Result<Response, Refusal> {
+        let api = request.api();
+        let Some(version) = self.version(api).map(|it| it.min(highest)) else {
+            return Err(self.error(format!("it does not support {}", api.name())));
+        };
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let header = RequestHeader {
+            api,
+            version,
+            correlation_id: self.correlation_id,
+            client_id: Some(self.settings.client_id.clone()),
+        };
+        let bytes = encode_request_contiguous(&header, &request).map_err(|it| self.error(it))?;
+        let sent = within(READ_TIMEOUT, self.stream.send(&bytes)).await;
+        sent.map_err(|why| self.error(why))?;
+        let frame = self.receive().await.map_err(|why| self.error(why))?;
+        match decode_response(api, version, frame) {
+            Ok((id, response)) if id == self.correlation_id => Ok(response),
+            Ok(_) => Err(self.error("a response does not match its request")),
+            Err(error) => Err(self.error(format!("malformed {} response: {error}", api.name()))),
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Bytes, String> {
+        let mut frame = BytesMut::with_capacity(4 << 10);
+        while frame.len() < FRAME_LEN_LEN {
+            within(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
+        }
+        let len = frame.get_u32() as usize;
+        if len > MAX_RESPONSE_LEN {
+            return Err(format!(
+                "a response has {len} bytes, over the limit of {MAX_RESPONSE_LEN}"
+            ));
+        }
+        frame.reserve(len.saturating_sub(frame.len()));
+        while frame.len() < len {
+            within(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
+        }
+        Ok(frame.freeze())
+    }
+
+    fn error(&self, why: impl std::fmt::Display) -> Refusal {
+        failure(format!("the source's broker {}: {why}", self.name))
+    }
+}
+
+/// Converts an error code in the source's response to `request`.
+pub(super) fn check(code: i16, request: &str, message: Option<&str>) -> Result<(), Refusal> {
+    if code == 0 {
+        return Ok(());
+    }
+    let name = ErrorCode::from_i16(code).name();
+    let message = message.filter(|it| !it.is_empty());
+    let message = message.map_or_else(String::new, |it| format!(": {}", visible(it, MAX_QUOTED)));
+    Err(failure(format!(
+        "the source rejects {request} with {name}{message}"
+    )))
+}
+
+fn with_protocol_hint(error: Refusal) -> Refusal {
+    failure(format!(
+        "{}; check security.protocol and the client certificate",
+        error.message
+    ))
+}
+
+async fn connect(settings: &ClientSettings, (host, port): &Address) -> Result<TcpClient, String> {
+    let addresses = match host.parse::<IpAddr>() {
+        Ok(ip) => vec![SocketAddr::new(ip, *port)],
+        Err(_) => {
+            let name = (host.clone(), *port);
+            let lookup = async { detached(move || name.to_socket_addrs()).await? };
+            within(CONNECT_TIMEOUT, lookup).await?.collect()
+        }
+    };
+    let mut cause: Option<String> = None;
+    for address in addresses {
+        let connecting = TcpClient::connect(address, host, settings.tls.as_ref());
+        match within(CONNECT_TIMEOUT, connecting).await {
+            Ok(stream) => return Ok(stream),
+            // A failed handshake says more than the refusal of the name's other addresses.
+            Err(why) if cause.as_ref().is_none_or(|it| it.contains("refused")) => cause = Some(why),
+            Err(_) => {}
+        }
+    }
+    Err(cause.unwrap_or("the name has no address".to_owned()))
+}
+
+async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = std::io::Result<T>>,
+) -> Result<T, String> {
+    let late = async {
+        sleep(timeout).await;
+        Err(format!("no response within {} s", timeout.as_secs()))
+    };
+    let describe = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+        _ => error.to_string(),
+    };
+    or(async { work.await.map_err(describe) }, late).await
+}

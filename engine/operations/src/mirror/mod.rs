@@ -1,0 +1,219 @@
+//! Mirrors of other clusters: runs the decisions of `millrace-mirror`.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `connection`, `client` | a connection to a source's broker; requests to its cluster |
+//! | `source`, `link` | a shard's leader lookups, and its fetch session with one broker |
+//! | `copy` | the task of a partition that this shard leads |
+//! | `peers` | queries to the leaders and coordinators of this cluster |
+//! | `definition`, `topics`, `groups`, `access` | what a mirror copies besides records |
+//! | `supervisor` | repeats that on the active broker with the lowest ID |
+//! | `requests`, `status`, `promotion`, `verify` | the commands |
+//!
+//! **Invariant:** no request changes the source.
+//! **Invariant:** a broker without mirrors runs no task of this module.
+
+mod access;
+mod client;
+mod connection;
+mod copy;
+mod definition;
+mod groups;
+mod link;
+mod peers;
+mod promotion;
+mod requests;
+mod source;
+mod status;
+mod supervisor;
+mod topics;
+mod verify;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::Instant;
+
+use millrace_latency::words::age;
+use millrace_model::{ErrorCode, LogId, MirrorState, PartitionId, TopicId};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{Changed, MIRRORS};
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::metrics::Gauge;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::{Blocked, Service, ServiceFuture};
+
+use copy::PartitionCopy;
+pub use requests::answer;
+use source::Source;
+use supervisor::Supervisor;
+
+/// The read-only setting in which a promoted topic reports its source's topic ID. DescribeConfigs
+/// returns it only if it is requested by name.
+pub const MIRROR_ORIGIN: &str = "mirror.origin.topic.id";
+
+/// The lag that health reports.
+const REPORTED_LAG_MS: u64 = 60_000;
+
+/// A shard's part of all mirrors.
+#[derive(Default)]
+pub struct Mirrors {
+    copies: RefCell<BTreeMap<LogId, Rc<PartitionCopy>>>,
+    sources: RefCell<BTreeMap<String, Weak<Source>>>,
+    /// The batches that were appended and are not committed yet.
+    uncommitted: OnceCell<MemoryBudget>,
+    /// On shard 0, when the broker's copies are within `mirror.max.bytes.per.second` again.
+    throttled_until: Cell<Option<Instant>>,
+    supervisor: Supervisor,
+}
+
+/// Starts the tasks for the metadata that the broker has at its start.
+pub fn start(shard: &Rc<Shard>) {
+    let cluster = shard.metadata().cluster().clone();
+    if cluster.feature_level() >= MIRRORS {
+        let mirrors = shard.service::<Mirrors>();
+        cluster
+            .topics()
+            .for_each(|it| mirrors.follow_topic(shard, it.id));
+        Supervisor::wake(shard);
+    }
+}
+
+impl Service for Mirrors {
+    fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
+        if shard.metadata().cluster().feature_level() < MIRRORS {
+            return;
+        }
+        for change in changes {
+            match change {
+                Changed::TopicCreated(id)
+                | Changed::TopicConfigs(id)
+                | Changed::TopicDeleted { id, .. } => self.follow_topic(shard, *id),
+                Changed::Partition { log, .. } if shard.owns(*log) => {
+                    self.follow(shard, *log, state_of(shard, log.topic).as_ref());
+                }
+                _ => {}
+            }
+        }
+        Supervisor::wake(shard);
+    }
+
+    fn blocked(&self) -> Vec<Blocked> {
+        let copies = self.copies.borrow();
+        copies.values().filter_map(|it| it.blocked()).collect()
+    }
+
+    fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
+        let (lag, metrics) = (self.lag(), shard.metrics());
+        metrics.set(Gauge::MirrorLag, lag.offsets);
+        metrics.set(Gauge::MirrorLagTime, lag.ms);
+        metrics.set(Gauge::MirrorFailed, self.blocked().len() as u64);
+        Box::pin(async {})
+    }
+}
+
+/// How far copies are behind their sources.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lag {
+    offsets: u64,
+    ms: u64,
+}
+
+impl Lag {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            offsets: self.offsets.saturating_add(other.offsets),
+            ms: self.ms.max(other.ms),
+        }
+    }
+}
+
+impl Mirrors {
+    fn follow_topic(&self, shard: &Rc<Shard>, topic: TopicId) {
+        let log = |number| LogId {
+            topic,
+            partition: PartitionId(number),
+        };
+        let state = state_of(shard, topic);
+        let logs = match shard.metadata().cluster().topic(topic) {
+            Some(topic) if state.is_some() => Vec::from_iter(topic.logs().map(|(log, _)| log)),
+            _ => {
+                let copies = self.copies.borrow();
+                Vec::from_iter(copies.range(log(0)..=log(u32::MAX)).map(|(log, _)| *log))
+            }
+        };
+        for log in logs.into_iter().filter(|log| shard.owns(*log)) {
+            self.follow(shard, log, state.as_ref());
+        }
+    }
+
+    /// Starts, replaces or ends the task of a partition.
+    fn follow(&self, shard: &Rc<Shard>, log: LogId, state: Option<&MirrorState>) {
+        let wanted = state.and_then(|state| Some((state, shard.metadata().led(log).ok()?)));
+        let mut copies = self.copies.borrow_mut();
+        if let Some(copy) = copies.get(&log) {
+            if wanted.is_some_and(|(state, epoch)| copy.continues(state, epoch)) {
+                return;
+            }
+            copy.end();
+            copies.remove(&log);
+        }
+        if let Some((state, epoch)) = wanted {
+            copies.insert(log, PartitionCopy::start(shard, log, state, epoch));
+        }
+    }
+
+    fn source(&self, name: &str) -> Rc<Source> {
+        let mut sources = self.sources.borrow_mut();
+        sources
+            .get(name)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let source = Rc::new(Source::new(name));
+                sources.insert(name.to_owned(), Rc::downgrade(&source));
+                source
+            })
+    }
+
+    fn lag(&self) -> Lag {
+        let copies = self.copies.borrow();
+        let running = copies.values().filter(|it| it.is_copying());
+        running.map(|it| it.lag()).fold(Lag::default(), Lag::plus)
+    }
+}
+
+/// Returns the state of a mirror topic that is not promoted.
+fn state_of(shard: &Shard, topic: TopicId) -> Option<MirrorState> {
+    let cluster = shard.metadata().cluster();
+    let topic = cluster.topic(topic)?;
+    topic.mirror_stage().and_then(|_| topic.mirror())
+}
+
+/// Describes this broker's lag and the problems of its supervisor, without naming a topic.
+pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Refusal> {
+    let (mut lag, mut messages) = (Lag::default(), Vec::new());
+    if shard.metadata().cluster().mirrors().next().is_none() {
+        return Ok(messages);
+    }
+    let collect = async |shard: Rc<Shard>| {
+        let mirrors = shard.service::<Mirrors>();
+        (mirrors.lag(), mirrors.supervisor.warnings())
+    };
+    for of_shard in shard.on_all(collect).await {
+        let (own, warnings) = of_shard?;
+        lag = lag.plus(own);
+        messages.extend(warnings);
+    }
+    if lag.ms >= REPORTED_LAG_MS {
+        let (offsets, time) = (lag.offsets, age(lag.ms as f64 / 1e3));
+        messages.push(format!(
+            "its mirror partitions lag by {offsets} offsets and up to {time}; see `millctl mirror status`"
+        ));
+    }
+    Ok(messages)
+}
+
+/// Builds the error of a request that the mirror's state or its source does not allow.
+fn failure(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::PolicyViolation, message)
+}

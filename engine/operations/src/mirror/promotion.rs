@@ -1,0 +1,168 @@
+//! A planned promotion. The client repeats its request until the topics are complete and the source
+//! has been still for long enough, so a promotion has no state besides the topics' stages.
+
+use std::rc::Rc;
+
+use millrace_console::mirror::Promotion;
+use millrace_latency::words::visible;
+use millrace_model::MirrorStage;
+use millrace_replication::Refusal;
+use millrace_shard::shard::Shard;
+
+use super::client::SourceClient;
+use super::definition::{Definition, MirrorTopic, pattern, set_halted, set_stage, topics_of};
+use super::failure;
+use super::peers::positions_of;
+use super::status::SourceEnds;
+use super::supervisor::GroupsRequest;
+use super::topics::Survey;
+
+/// Maximum groups in a report.
+const MAX_GROUPS: usize = 100;
+
+/// Drains the topics. Seals them if they are complete and the source's ends are still `seal_at`.
+pub(super) async fn step(
+    shard: &Rc<Shard>,
+    name: &str,
+    scope: Option<&str>,
+    seal_at: Option<u64>,
+) -> Result<Promotion, Refusal> {
+    let definition = Definition::of(shard, name)?;
+    let only = scope.map(pattern).transpose()?;
+    let unsealed = || {
+        let mut topics = topics_of(shard, name, only.as_ref());
+        topics.retain(|it| !it.state.stage.is_sealed());
+        topics
+    };
+    let (mut client, mut promotion) = (SourceClient::new(name), Promotion::default());
+    if let Some(stopped) = unsealed().iter().find(|it| !it.state.cause.is_empty()) {
+        return Err(failure(format!(
+            "topic `{}`: {}",
+            stopped.topic.name, stopped.state.cause
+        )));
+    }
+    if !unsealed().is_empty() {
+        let drained = async {
+            if seal_at.is_some() {
+                // The last topics, partitions and settings arrive now.
+                let mut survey = Survey::of(shard, &mut client, &definition, false).await?;
+                survey.apply(shard, &mut client, &definition, None).await;
+                if let Some(problem) = survey.problems.pop().filter(|_| only.is_none()) {
+                    return Err(failure(problem));
+                }
+            }
+            set_stage(shard, &unsealed(), None, MirrorStage::Draining).await?;
+            let topics = unsealed();
+            check_complete(shard, &mut client, &topics, &mut promotion).await?;
+            if seal_at != Some(promotion.source_ends) {
+                return Ok(None);
+            }
+            if !definition.selection.groups.is_empty() {
+                copy_groups(shard, name, scope, &mut promotion).await?;
+            }
+            check_complete(shard, &mut client, &topics, &mut promotion).await?;
+            Ok::<_, Refusal>((seal_at == Some(promotion.source_ends)).then_some(topics))
+        };
+        let topics = match drained.await {
+            Ok(Some(topics)) => topics,
+            Ok(None) => return Ok(promotion),
+            Err(error) => {
+                promotion.waiting = Some(error.message);
+                return Ok(promotion);
+            }
+        };
+        set_stage(
+            shard,
+            &topics,
+            Some(MirrorStage::Draining),
+            MirrorStage::Sealing,
+        )
+        .await?;
+    }
+    promotion.is_sealed = unsealed().is_empty();
+    if promotion.is_sealed && only.is_none() {
+        set_halted(shard, name, true).await?;
+    }
+    Ok(promotion)
+}
+
+/// Fails with what the topics wait for.
+async fn check_complete(
+    shard: &Rc<Shard>,
+    client: &mut SourceClient,
+    topics: &[MirrorTopic],
+    promotion: &mut Promotion,
+) -> Result<(), Refusal> {
+    let positions = positions_of(shard, topics).await;
+    let source = SourceEnds::of(shard, client, topics).await?;
+    promotion.source_ends = 0;
+    for it in topics {
+        let name = &it.topic.name;
+        let of_topic = |error: Refusal| failure(format!("topic `{name}`: {}", error.message));
+        let at_source = source
+            .metadata
+            .topic(name, it.state.source_id)
+            .map_err(of_topic)?;
+        if at_source.partitions.len() != it.topic.partitions.len() {
+            return Err(failure(format!(
+                "topic `{name}` lacks partitions of the source"
+            )));
+        }
+        for (log, _) in it.topic.logs() {
+            let why = match (&positions[&log], source.end(it, log)) {
+                (Err(problem), _) => problem.clone(),
+                (Ok(position), _) if position.problem.is_some() => {
+                    position.problem.clone().unwrap_or_default()
+                }
+                (_, None) => "the source does not report its end".to_owned(),
+                (Ok(position), Some(end)) if position.committed != end => {
+                    format!(
+                        "the source ends at offset {end}, and the copy at {}",
+                        position.committed
+                    )
+                }
+                (Ok(position), _) if !position.is_settled => "a transaction is open".to_owned(),
+                (_, Some(end)) => {
+                    promotion.source_ends = promotion.source_ends.wrapping_add(end);
+                    continue;
+                }
+            };
+            return Err(failure(format!("{name}-{}: {why}", log.partition)));
+        }
+    }
+    Ok(())
+}
+
+async fn copy_groups(
+    shard: &Rc<Shard>,
+    mirror: &str,
+    scope: Option<&str>,
+    promotion: &mut Promotion,
+) -> Result<(), Refusal> {
+    let request = GroupsRequest {
+        mirror: mirror.to_owned(),
+        topics: scope.map(str::to_owned),
+        groups: None,
+    };
+    let (copies, mut problems) = request.send(shard).await?;
+    for copy in copies {
+        let name = visible(&copy.group, 300);
+        // The topics are complete, so an offset that is behind lies beyond the source's end too.
+        let pending = (copy.pending > 0).then(|| "some of its offsets are not final".to_owned());
+        problems.extend(
+            copy.failure
+                .or(pending)
+                .map(|why| format!("group `{name}`: {why}")),
+        );
+        if copy.is_active_at_source
+            && copy.offsets > 0
+            && promotion.active_groups.len() < MAX_GROUPS
+        {
+            promotion.active_groups.push(copy.group);
+        }
+    }
+    problems
+        .into_iter()
+        .next()
+        .map_or(Ok(()), |it| Err(failure(it)))
+}

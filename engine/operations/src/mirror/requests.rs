@@ -1,0 +1,452 @@
+//! Authorizes and routes the requests of `millctl mirror`.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use millrace_console::mirror::{
+    GroupCopy, MirrorAction, MirrorPlan, MirrorRequest, PlannedTopic, Selection,
+};
+use millrace_kafka::DescribeLogDirsRequest;
+use millrace_mirror::Pattern;
+use millrace_model::{
+    ErrorCode, LogId, MIRRORED_SETTINGS, MirrorStage, PartitionId, TopicSettings,
+};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{MIRRORS, MirrorChange, Operation};
+use millrace_runtime::now;
+use millrace_security::rules::Resource;
+use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::ServiceFuture;
+
+use super::access::AccessPlan;
+use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
+use super::definition::{Definition, pattern, propose, set_halted, set_stage, topics_of};
+use super::peers::{self, PeerAnswer, PeerQuery};
+use super::supervisor::GroupsRequest;
+use super::topics::Survey;
+use super::{failure, groups, promotion, status};
+use crate::operations::names::TopicRef;
+use crate::operations::{Caller, tiering_settings, topics};
+
+/// How long a request creates topics. The supervisor creates the rest.
+const CREATION_TIME: Duration = Duration::from_secs(10);
+
+/// Maximum topics and warnings in a plan.
+const MAX_LISTED: usize = 2_000;
+
+/// Handles a request in JSON. It requires ALTER on the cluster, because a mirror creates topics,
+/// offsets and ACLs. Another broker sends a [`PeerQuery`] instead.
+#[inline(never)]
+pub fn answer<'a>(
+    shard: &'a Rc<Shard>,
+    caller: &'a Caller<'a>,
+    request: &'a str,
+) -> ServiceFuture<'a, Result<String, Refusal>> {
+    Box::pin(async move {
+        caller.may(Operation::Alter, Resource::CLUSTER)?;
+        shard.check_joined()?;
+        let invalid = |error| {
+            Refusal::new(
+                ErrorCode::InvalidRequest,
+                format!("invalid request: {error}"),
+            )
+        };
+        if caller.broker().is_some() {
+            let query = serde_json::from_str(request).map_err(invalid)?;
+            return json(Box::pin(peers::serve(shard, query)).await?);
+        }
+        let request: MirrorRequest = serde_json::from_str(request).map_err(invalid)?;
+        shard.controller().catch_up().await?;
+        let only = request.topics.as_deref().map(pattern).transpose()?;
+        let call = Call {
+            shard,
+            caller,
+            name: &request.mirror,
+            only: only.as_ref(),
+            scope: request.topics.as_deref(),
+        };
+        call.run(request.action).await
+    })
+}
+
+/// A request about one mirror.
+struct Call<'a> {
+    shard: &'a Rc<Shard>,
+    caller: &'a Caller<'a>,
+    name: &'a str,
+    only: Option<&'a Pattern>,
+    /// The text of `only`.
+    scope: Option<&'a str>,
+}
+
+impl Call<'_> {
+    async fn run(&self, action: MirrorAction) -> Result<String, Refusal> {
+        let Self {
+            shard, name, only, ..
+        } = *self;
+        if !matches!(action, MirrorAction::List | MirrorAction::Define { .. }) {
+            Definition::of(shard, name)?;
+        }
+        let topics = topics_of(shard, name, only);
+        if let Some(scope) = self.scope.filter(|_| topics.is_empty()) {
+            let message = format!("no topic of mirror `{name}` matches `{scope}`");
+            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        }
+        match action {
+            MirrorAction::List => json(Vec::from_iter(shard.metadata().cluster().mirrors())),
+            MirrorAction::Define {
+                selection,
+                adds,
+                adopts,
+                dry_run,
+            } => json(Box::pin(self.define(selection, adds, adopts, dry_run)).await?),
+            MirrorAction::Status { after } => {
+                json(Box::pin(status::page(shard, name, topics, after)).await?)
+            }
+            MirrorAction::Pause => {
+                self.enter(MirrorStage::Paused, Some(true), "mirror paused")
+                    .await
+            }
+            MirrorAction::Resume => {
+                self.enter(MirrorStage::Mirroring, Some(false), "mirror resumed")
+                    .await
+            }
+            MirrorAction::Drain => {
+                self.enter(MirrorStage::Draining, None, "mirror draining")
+                    .await
+            }
+            MirrorAction::Failover => {
+                self.enter(MirrorStage::Sealing, Some(true), "mirror failed over")
+                    .await
+            }
+            MirrorAction::Promote { seal_at } => {
+                let promotion = Box::pin(promotion::step(shard, name, self.scope, seal_at)).await?;
+                if promotion.is_sealed {
+                    self.audit("mirror promoted", Operation::Alter);
+                }
+                json(promotion)
+            }
+            MirrorAction::Resync => json(Box::pin(self.resync()).await?),
+            MirrorAction::SyncGroups(names) => json(Box::pin(self.sync_groups(&names)).await?),
+            MirrorAction::SyncAccess { applies } => {
+                let owner = self.caller.principal();
+                let plan =
+                    Box::pin(AccessPlan::of(shard, &mut SourceClient::new(name), owner)).await;
+                let report = plan.report();
+                if applies {
+                    Box::pin(plan.apply(shard, self.caller, (owner, self.caller.address))).await?;
+                }
+                json(report)
+            }
+            MirrorAction::Verify {
+                topic,
+                partition,
+                from,
+            } => {
+                let topic = topics.iter().find(|it| *it.topic.name == topic);
+                let topic = topic
+                    .ok_or_else(|| failure("the mirror has no such topic"))?
+                    .topic
+                    .id;
+                let log = LogId {
+                    topic,
+                    partition: PartitionId(partition),
+                };
+                let leader = shard.metadata().partition(log)?.leader;
+                match peers::call(shard, leader, PeerQuery::Verify(log.into(), from)).await? {
+                    PeerAnswer::Verification(result) => json(result),
+                    _ => Err(peers::unexpected()),
+                }
+            }
+            MirrorAction::Delete => {
+                propose(
+                    shard,
+                    MirrorChange::Delete {
+                        name: name.to_owned(),
+                    },
+                )
+                .await?;
+                self.audit("mirror deleted", Operation::Delete);
+                json(())
+            }
+        }
+    }
+
+    /// Moves the topics to a stage. A request for the whole mirror also sets whether it `halts`.
+    async fn enter(
+        &self,
+        stage: MirrorStage,
+        halts: Option<bool>,
+        message: &'static str,
+    ) -> Result<String, Refusal> {
+        if let Some(halts) = halts.filter(|_| self.only.is_none()) {
+            set_halted(self.shard, self.name, halts).await?;
+        }
+        let topics = topics_of(self.shard, self.name, self.only);
+        set_stage(self.shard, &topics, None, stage).await?;
+        self.audit(message, Operation::Alter);
+        json(())
+    }
+
+    async fn define(
+        &self,
+        selection: Selection,
+        adds: bool,
+        adopts: bool,
+        dry_run: bool,
+    ) -> Result<MirrorPlan, Refusal> {
+        let Self { shard, name, .. } = *self;
+        let unused = client::settings(shard, name).await?.unused;
+        let mut definition = self.merge(selection, adds)?;
+        check_selection(shard, &definition.selection)?;
+        let mut client = SourceClient::new(name);
+        let mut survey = Survey::of(shard, &mut client, &definition, adopts).await?;
+        definition
+            .cluster_id
+            .clone_from(&survey.metadata.cluster_id);
+        if definition.cluster_id == shard.cluster_id() {
+            return Err(failure(format!("the source `{name}` is this cluster")));
+        }
+        let mut plan = measure(shard, &mut client, &survey.metadata).await;
+        let selected = pattern(&definition.selection.groups)?;
+        let listed = groups::list(shard, &mut client, &survey.metadata, &mut survey.problems).await;
+        plan.groups = listed
+            .iter()
+            .filter(|(_, it)| selected.matches(&it.group_id))
+            .count();
+        if !unused.is_empty() {
+            survey.notes.push(format!(
+                "these settings of the client file are not used: {}",
+                unused.join(", ")
+            ));
+        }
+        if dry_run {
+            let access = AccessPlan::of(shard, &mut client, self.caller.principal())
+                .await
+                .report();
+            if access.count > 0 && !definition.selection.access {
+                let count = access.count;
+                survey.notes.push(format!(
+                    "{count} ACLs and quotas differ; --access copies them"
+                ));
+            }
+            survey.notes.extend(access.warnings);
+        } else {
+            shard.require_feature_level(MIRRORS).await?;
+            definition.store(shard, name).await?;
+            self.audit("mirror defined", Operation::Create);
+            survey
+                .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
+                .await;
+        }
+        plan.problems = survey.problems.len();
+        plan.warnings = survey
+            .problems
+            .into_iter()
+            .chain(survey.notes)
+            .take(MAX_LISTED)
+            .collect();
+        Ok(plan)
+    }
+
+    /// Returns the definition after a request that creates the mirror or `adds` to it.
+    fn merge(&self, selection: Selection, adds: bool) -> Result<Definition, Refusal> {
+        let mut definition = match (Definition::of(self.shard, self.name), adds) {
+            (known, true) => known?,
+            (Ok(known), false) if known.selection != selection => {
+                let name = self.name;
+                let message = format!("mirror `{name}` exists; `millctl mirror add` extends it");
+                return Err(Refusal::new(ErrorCode::DuplicateResource, message));
+            }
+            (known, false) => known.unwrap_or_default(),
+        };
+        if definition.is_halted {
+            return Err(failure("the mirror is paused or promoted; resume it first"));
+        }
+        let known = &mut definition.selection;
+        // Adding an excluded pattern ends its exclusion.
+        let excluded =
+            format!(",{},", known.exclude).replace(&format!(",{},", selection.topics), ",");
+        excluded.trim_matches(',').clone_into(&mut known.exclude);
+        for (known, more) in [
+            (&mut known.topics, selection.topics),
+            (&mut known.exclude, selection.exclude),
+            (&mut known.groups, selection.groups),
+        ] {
+            if !more.is_empty() && !format!(",{known},").contains(&format!(",{more},")) {
+                pattern(&more)?;
+                *known = if known.is_empty() {
+                    more
+                } else {
+                    format!("{known},{more}")
+                };
+            }
+        }
+        known.replication = selection.replication.or(known.replication);
+        known
+            .settings
+            .retain(|(name, _)| selection.settings.iter().all(|it| it.0 != *name));
+        known.settings.extend(selection.settings);
+        if selection.access {
+            known.access = true;
+            definition.owner = Some((
+                self.caller.principal().as_str().to_owned(),
+                self.caller.address,
+            ));
+        }
+        Ok(definition)
+    }
+
+    /// Deletes the topics, but only if the source can replace all of them.
+    async fn resync(&self) -> Result<(), Refusal> {
+        let Self { shard, name, .. } = *self;
+        let definition = Definition::of(shard, name)?;
+        if definition.is_halted {
+            return Err(failure("the mirror is paused or promoted; resume it first"));
+        }
+        let mut client = SourceClient::new(name);
+        let metadata = client.metadata(shard, None).await?;
+        let excluded = pattern(&definition.selection.exclude)?;
+        let mut local = topics_of(shard, name, self.only);
+        local.retain(|it| !it.state.stage.is_sealed());
+        for topic in local.iter().map(|it| &it.topic.name) {
+            if metadata.topic(topic, Default::default()).is_err() || excluded.matches(topic) {
+                return Err(failure(format!(
+                    "the source lacks `{topic}`, or it is excluded; nothing was deleted"
+                )));
+            }
+        }
+        for it in &local {
+            topics::delete(shard, self.caller, TopicRef::Id(it.topic.id)).await?;
+        }
+        self.audit("mirror topics copied again", Operation::Alter);
+        let mut survey = Survey::of(shard, &mut client, &definition, false).await?;
+        survey
+            .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
+            .await;
+        Ok(())
+    }
+
+    async fn sync_groups(&self, names: &[String]) -> Result<Vec<GroupCopy>, Refusal> {
+        let request = GroupsRequest {
+            mirror: self.name.to_owned(),
+            topics: self.scope.map(str::to_owned),
+            groups: Some(names.to_vec()),
+        };
+        let (mut copies, problems) = request.send(self.shard).await?;
+        for name in names {
+            if !copies.iter().any(|it| it.group == *name) {
+                let message =
+                    format!("the source has no group {name:?}, or its user may not describe it");
+                let missing = failure(message);
+                copies.push(GroupCopy {
+                    group: name.clone(),
+                    failure: Some(problems.first().cloned().ok_or(missing)?),
+                    ..GroupCopy::default()
+                });
+            }
+        }
+        Ok(copies)
+    }
+
+    fn audit(&self, message: &'static str, operation: Operation) {
+        let what = format!("{}: {:?}", self.name, self.scope.unwrap_or(".*"));
+        self.caller.audit_change(message, operation, "mirror", what);
+    }
+}
+
+fn check_selection(shard: &Shard, selection: &Selection) -> Result<(), Refusal> {
+    let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+    let names = selection.settings.iter().map(|(name, _)| name);
+    let is_fixed =
+        |it: &&String| MIRRORED_SETTINGS.contains(&it.as_str()) || it.starts_with("delivery.");
+    if let Some(name) = names.clone().find(is_fixed) {
+        return Err(invalid(format!(
+            "a mirror topic takes {name} from its source"
+        )));
+    }
+    let mut settings = TopicSettings::resolve(&shard.metadata().defaults(), &selection.settings)
+        .map_err(|error| invalid(error.to_string()))?;
+    // The source decides the retention that the local one must not exceed.
+    (settings.retention_ms, settings.retention_bytes) = (None, None);
+    tiering_settings::check(shard, "", names, &settings)?;
+    match selection.replication {
+        Some(count) => shard
+            .metadata()
+            .cluster()
+            .place(Default::default(), 1, count.into())
+            .map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Returns the sizes of the topics in `metadata`.
+async fn measure(
+    shard: &Shard,
+    client: &mut SourceClient,
+    metadata: &SourceMetadata,
+) -> MirrorPlan {
+    let starts = client.offsets(shard, metadata, EARLIEST).await;
+    let ends = client.offsets(shard, metadata, LATEST).await;
+    let mut topics = std::collections::BTreeMap::new();
+    for (name, source) in &metadata.topics {
+        let topic = PlannedTopic {
+            topic: name.clone(),
+            partitions: source.partitions.len() as u32,
+            ..PlannedTopic::default()
+        };
+        topics.insert(name.as_str(), topic);
+    }
+    for (partition, end) in &ends {
+        if let Some((topic, start)) = topics.get_mut(&*partition.0).zip(starts.get(partition)) {
+            topic.offsets = topic.offsets.saturating_add(end.0.saturating_sub(start.0));
+        }
+    }
+    for address in metadata.brokers.values() {
+        let response = client
+            .call(shard, address, DescribeLogDirsRequest { topics: None })
+            .await;
+        for found in response
+            .unwrap_or_default()
+            .results
+            .iter()
+            .flat_map(|it| &it.topics)
+        {
+            let Some((topic, source)) = topics
+                .get_mut(&*found.name)
+                .zip(metadata.topics.get(&found.name))
+            else {
+                continue;
+            };
+            for it in found.partitions.iter().filter(|it| !it.is_future_key) {
+                if metadata
+                    .leader(source, it.partition_index)
+                    .is_ok_and(|(leader, _)| leader == address)
+                {
+                    let bytes = topic.bytes.get_or_insert(0);
+                    *bytes = bytes.saturating_add(it.partition_size.try_into().unwrap_or(0));
+                }
+            }
+        }
+    }
+    let mut total = PlannedTopic::default();
+    for topic in topics.values() {
+        total.partitions = total.partitions.saturating_add(topic.partitions);
+        total.offsets = total.offsets.saturating_add(topic.offsets);
+        total.bytes = topic
+            .bytes
+            .map(|it| it.saturating_add(total.bytes.unwrap_or(0)))
+            .or(total.bytes);
+    }
+    MirrorPlan {
+        source_cluster: metadata.cluster_id.clone(),
+        topic_count: topics.len(),
+        topics: topics.into_values().take(MAX_LISTED).collect(),
+        total,
+        ..MirrorPlan::default()
+    }
+}
+
+fn json(response: impl serde::Serialize) -> Result<String, Refusal> {
+    Ok(serde_json::to_string(&response).expect("the responses have no maps"))
+}

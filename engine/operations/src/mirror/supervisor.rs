@@ -1,0 +1,347 @@
+//! Repeats the copies of topics, groups and ACLs, and completes promotions.
+//!
+//! The tasks run on shard 0 of the active broker with the lowest ID. Two brokers may both assume that
+//! role for a while, because every change names the state that it expects.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::or;
+use millrace_console::mirror::GroupCopy;
+use millrace_latency::words::visible;
+use millrace_model::{BrokerId, ErrorCode, MirrorStage, ShardId, Timestamp};
+use millrace_replication::Refusal;
+use millrace_runtime::sleep;
+use millrace_security::Principal;
+use millrace_shard::budget::MemoryBudget;
+use millrace_shard::clock;
+use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::shard::Shard;
+use serde::{Deserialize, Serialize};
+
+use super::access::AccessPlan;
+use super::client::SourceClient;
+use super::copy::age_ms;
+use super::definition::{Definition, pattern, set_stage, topics_of};
+use super::peers::{self, PeerAnswer, PeerQuery, as_broker, positions_of};
+use super::topics::Survey;
+use super::{Mirrors, failure, groups, status};
+
+const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
+const GROUPS_INTERVAL: Duration = Duration::from_secs(5);
+const SEALING_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Maximum problems that each task reports.
+const MAX_PROBLEMS: usize = 100;
+
+/// The mirrors that this broker supervises.
+#[derive(Default)]
+pub(super) struct Supervisor {
+    mirrors: RefCell<BTreeMap<String, Rc<Supervised>>>,
+    has_layout: Cell<bool>,
+}
+
+struct Supervised {
+    /// Lets one copy of group offsets run at a time, so that none replaces a later one.
+    group_turn: MemoryBudget,
+    ended: Signal<()>,
+    /// Notified when the metadata changes.
+    changed: Notice,
+    topic_problems: RefCell<Vec<String>>,
+    group_problems: RefCell<Vec<String>>,
+    groups_copied_at: Cell<Option<Timestamp>>,
+}
+
+/// What the supervisor knows about a mirror.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Supervision {
+    pub(super) groups_age_ms: Option<u64>,
+    pub(super) problems: Vec<String>,
+}
+
+/// A request to copy group offsets now.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct GroupsRequest {
+    pub(super) mirror: String,
+    /// The pattern of the topics, or `None` for all.
+    pub(super) topics: Option<String>,
+    /// The groups, or `None` for those that the mirror selects.
+    pub(super) groups: Option<Vec<String>>,
+}
+
+/// The result for each group, and the problems of the listing.
+pub(super) type GroupsResult = (Vec<GroupCopy>, Vec<String>);
+
+impl GroupsRequest {
+    pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupsResult, Refusal> {
+        match peers::call(shard, responsible(shard), PeerQuery::CopyGroups(self)).await? {
+            PeerAnswer::Groups(result) => Ok(result),
+            _ => Err(peers::unexpected()),
+        }
+    }
+}
+
+impl Supervisor {
+    /// Starts and ends tasks after a change of the metadata.
+    pub(super) fn wake(shard: &Rc<Shard>) {
+        if shard.id() != ShardId(0) {
+            return;
+        }
+        let this = &shard.service::<Mirrors>().supervisor;
+        if !this.has_layout.replace(true) {
+            let task = Rc::clone(shard);
+            shard.spawn(async move { drop(task.prepare_mirror_layout().await) });
+        }
+        let cluster = shard.metadata().cluster().clone();
+        let is_responsible = responsible(shard) == Some(shard.broker());
+        let mut mirrors = this.mirrors.borrow_mut();
+        mirrors.retain(|name, it| {
+            let stays = is_responsible && !cluster.mirror(name).is_empty();
+            match stays {
+                true => it.changed.notify(),
+                false => it.ended.raise(()),
+            }
+            stays
+        });
+        for name in cluster.mirrors().filter(|_| is_responsible) {
+            if !mirrors.contains_key(name) {
+                let mirror = Rc::new(Supervised {
+                    group_turn: MemoryBudget::new(1, usize::MAX),
+                    ended: Signal::default(),
+                    changed: Notice::default(),
+                    topic_problems: RefCell::default(),
+                    group_problems: RefCell::default(),
+                    groups_copied_at: Cell::default(),
+                });
+                mirrors.insert(name.to_owned(), Rc::clone(&mirror));
+                shard.spawn_catch_up_detached(mirror.run(Rc::clone(shard), name.to_owned()));
+            }
+        }
+    }
+
+    pub(super) fn report(&self, name: &str) -> Supervision {
+        let mirrors = self.mirrors.borrow();
+        mirrors
+            .get(name)
+            .map_or_else(Supervision::default, |it| Supervision {
+                groups_age_ms: it.groups_copied_at.get().map(age_ms),
+                problems: [&it.topic_problems.borrow()[..], &it.group_problems.borrow()].concat(),
+            })
+    }
+
+    /// Copies offsets now, and returns the results with the problems of the listing.
+    pub(super) async fn copy_groups(
+        shard: Rc<Shard>,
+        request: GroupsRequest,
+    ) -> Result<GroupsResult, Refusal> {
+        let GroupsRequest {
+            mirror: name,
+            topics,
+            groups,
+        } = request;
+        let mirror = shard
+            .service::<Mirrors>()
+            .supervisor
+            .mirrors
+            .borrow()
+            .get(&name)
+            .cloned();
+        let moved = || {
+            Refusal::new(
+                ErrorCode::NotCoordinator,
+                "the mirror's supervisor is changing",
+            )
+        };
+        let mirror = mirror.ok_or_else(moved)?;
+        let _turn = mirror.group_turn.acquire(1).await;
+        let selected = pattern(&Definition::of(&shard, &name)?.selection.groups)?;
+        let is_selected = |name: &str| match &groups {
+            Some(names) => names.iter().any(|it| it == name),
+            None => selected.matches(name),
+        };
+        let only = topics.as_deref().map(pattern).transpose()?;
+        let topics = topics_of(&shard, &name, only.as_ref());
+        let (mut client, mut problems) = (SourceClient::new(&name), Vec::new());
+        let copies = groups::copy(&shard, &mut client, &topics, &is_selected, &mut problems);
+        let copies = Box::pin(copies).await?;
+        Ok((copies, problems))
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mirrors = self.mirrors.borrow();
+        let failing = mirrors
+            .keys()
+            .filter(|it| !self.report(it).problems.is_empty());
+        let warning =
+            |name| format!("mirror `{name}` has problems; see `millctl mirror status {name}`");
+        failing.map(warning).collect()
+    }
+}
+
+/// Returns the broker that supervises all mirrors.
+pub(super) fn responsible(shard: &Shard) -> Option<BrokerId> {
+    let cluster = shard.metadata().cluster();
+    cluster
+        .brokers()
+        .map(|it| it.id)
+        .find(|id| cluster.is_active(*id))
+}
+
+impl Supervised {
+    async fn run(self: Rc<Self>, shard: Rc<Shard>, name: String) {
+        let work = async {
+            shard.joined().wait().await;
+            let topics = Box::pin(self.follow_topics(&shard, &name));
+            let groups = Box::pin(self.follow_groups(&shard, &name));
+            or(or(topics, groups), Box::pin(self.promote(&shard, &name))).await;
+        };
+        or(or(self.ended.wait(), shard.draining().wait()), work).await;
+    }
+
+    async fn follow_topics(&self, shard: &Rc<Shard>, name: &str) {
+        let mut client = SourceClient::new(name);
+        // The request that creates a mirror adds its first topics.
+        let mut pause = GROUPS_INTERVAL;
+        loop {
+            sleep(pause).await;
+            let result = copy_topics(shard, &mut client).await;
+            pause = if result.is_ok() {
+                TOPICS_INTERVAL
+            } else {
+                GROUPS_INTERVAL
+            };
+            publish(name, &self.topic_problems, result);
+        }
+    }
+
+    async fn follow_groups(&self, shard: &Rc<Shard>, name: &str) {
+        let mut client = SourceClient::new(name);
+        loop {
+            let started_at = clock::timestamp();
+            let turn = self.group_turn.acquire(1).await;
+            let result = copy_groups(shard, &mut client).await;
+            drop(turn);
+            if result
+                .as_ref()
+                .is_ok_and(|it| it.as_ref().is_some_and(Vec::is_empty))
+            {
+                self.groups_copied_at.set(Some(started_at));
+            }
+            publish(
+                name,
+                &self.group_problems,
+                result.map(Option::unwrap_or_default),
+            );
+            sleep(GROUPS_INTERVAL).await;
+        }
+    }
+
+    /// Makes sealed topics writable once all their leaders have aborted the open transactions.
+    async fn promote(&self, shard: &Rc<Shard>, name: &str) {
+        loop {
+            let changed = self.changed.notified();
+            let mut topics = topics_of(shard, name, None);
+            topics.retain(|it| it.state.stage == MirrorStage::Sealing);
+            if topics.is_empty() {
+                changed.await;
+            } else {
+                let positions = positions_of(shard, &topics).await;
+                let is_sealed = |log| positions[&log].as_ref().is_ok_and(|it| it.is_sealed);
+                topics.retain(|it| it.topic.logs().all(|(log, _)| is_sealed(log)));
+                // The next round repeats a failed change.
+                drop(set_stage(shard, &topics, None, MirrorStage::Promoted).await);
+            }
+            sleep(SEALING_INTERVAL).await;
+        }
+    }
+}
+
+async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec<String>, Refusal> {
+    let definition = Definition::of(shard, &client.name)?;
+    let mut topics = topics_of(shard, &client.name, None);
+    let is_needed = !definition.is_halted || topics.iter().any(|it| it.state.stage.copies());
+    let mut problems = Vec::new();
+    if is_needed {
+        let mut survey = Survey::of(shard, client, &definition, false).await?;
+        survey.apply(shard, client, &definition, None).await;
+        problems = survey.problems;
+    }
+    if let Some((owner, address)) = definition.owner.filter(|_| !definition.is_halted) {
+        let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
+        let plan = AccessPlan::of(shard, client, &owner).await;
+        // A cut-over revokes Write at the source after draining, so this check follows the read.
+        if !is_cutting_over(shard, &client.name) {
+            let warnings = plan.report().warnings;
+            let applied = plan
+                .apply(shard, &as_broker(shard), (&owner, address))
+                .await;
+            problems.extend(
+                applied
+                    .err()
+                    .map(|it| format!("ACLs and quotas are not copied: {}", it.message)),
+            );
+            problems.extend(warnings);
+        }
+    }
+    // A source that has been retired is no problem.
+    topics.retain(|it| it.state.stage == MirrorStage::Promoted);
+    if !topics.is_empty()
+        && let Ok(source) = status::SourceEnds::of(shard, client, &topics).await
+    {
+        let positions = positions_of(shard, &topics).await;
+        let grown = topics.iter().filter_map(|it| {
+            let problem = source.status(it, &positions).problem?;
+            Some(format!("topic `{}`: {problem}", it.topic.name))
+        });
+        problems.extend(grown);
+    }
+    Ok(problems)
+}
+
+/// Returns whether some topic of the mirror is draining, sealing or promoted.
+fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
+    topics_of(shard, mirror, None)
+        .iter()
+        .any(|it| it.state.stage == MirrorStage::Draining || it.state.stage.is_sealed())
+}
+
+/// Returns the problems, or `None` if there is nothing to copy.
+async fn copy_groups(
+    shard: &Rc<Shard>,
+    client: &mut SourceClient,
+) -> Result<Option<Vec<String>>, Refusal> {
+    let selected = Definition::of(shard, &client.name)?.selection.groups;
+    let topics = topics_of(shard, &client.name, None);
+    if selected.is_empty() || !topics.iter().any(|it| it.state.stage.copies()) {
+        return Ok(None);
+    }
+    let (selected, mut problems) = (pattern(&selected)?, Vec::new());
+    let copies = groups::copy(
+        shard,
+        client,
+        &topics,
+        &|it| selected.matches(it),
+        &mut problems,
+    )
+    .await?;
+    problems.extend(copies.into_iter().filter_map(|it| {
+        Some(format!(
+            "group `{}` is not copied: {}",
+            visible(&it.group, 300),
+            it.failure?
+        ))
+    }));
+    Ok(Some(problems))
+}
+
+/// Replaces the problems of a task, and logs the first if it is new.
+fn publish(mirror: &str, known: &RefCell<Vec<String>>, result: Result<Vec<String>, Refusal>) {
+    let mut problems = result.unwrap_or_else(|error| vec![error.message]);
+    problems.truncate(MAX_PROBLEMS);
+    if let Some(problem) = problems.iter().find(|it| !known.borrow().contains(it)) {
+        millrace_log::warn!(%mirror, %problem, "a mirror has a problem");
+    }
+    known.replace(problems);
+}

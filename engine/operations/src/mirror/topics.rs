@@ -1,0 +1,386 @@
+//! Creates a mirror's topics, and keeps their partitions and settings equal to the source's.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Instant;
+
+use millrace_controller::random_topic_id;
+use millrace_kafka::{
+    DescribeConfigsRequest, DescribeConfigsResource, MetadataResponseTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use millrace_latency::words::visible;
+use millrace_mirror::{SourceSettings, exclusion};
+use millrace_model::{LeaderEpoch, MIRROR_STATE, MirrorStage, MirrorState, TopicId, TopicSettings};
+use millrace_replication::Refusal;
+use millrace_replication::cluster::{
+    ClusterRequest, ClusterTopic, Command, ConfigChange, MirrorChange, Operation,
+};
+use millrace_runtime::now;
+use millrace_shard::clock;
+use millrace_shard::shard::{Shard, default_replication};
+
+use super::client::{SourceClient, SourceMetadata};
+use super::connection::check;
+use super::definition::{Definition, pattern, propose};
+use super::peers::{as_broker, positions};
+use super::{MIRROR_ORIGIN, failure};
+use crate::operations::tiering_settings;
+
+/// The distance from the source's leader epochs to a new topic's, which the source never covers.
+const EPOCH_GAP: u32 = 1 << 20;
+
+/// Maximum topics per DescribeConfigs request.
+const TOPICS_PER_REQUEST: usize = 200;
+
+/// The resource type of a topic in DescribeConfigs.
+const TOPIC: i8 = 2;
+
+/// The topics of a source that a mirror copies or would add.
+pub(super) struct Survey {
+    /// Has only those topics.
+    pub(super) metadata: SourceMetadata,
+    settings: BTreeMap<String, Vec<(String, String)>>,
+    /// The local topics that can continue as mirror topics.
+    adopted: Vec<TopicId>,
+    /// The topics that should be copied and are not.
+    pub(super) problems: Vec<String>,
+    /// What is left out by design.
+    pub(super) notes: Vec<String>,
+}
+
+impl Survey {
+    /// Reads the source's topics. With `adopts`, a local topic of the same name is no obstacle.
+    pub(super) async fn of(
+        shard: &Rc<Shard>,
+        client: &mut SourceClient,
+        definition: &Definition,
+        adopts: bool,
+    ) -> Result<Self, Refusal> {
+        let mut survey = Self {
+            metadata: client.metadata(shard, None).await?,
+            settings: BTreeMap::new(),
+            adopted: Vec::new(),
+            problems: Vec::new(),
+            notes: Vec::new(),
+        };
+        survey.select(shard, &client.name, definition, adopts)?;
+        let names = Vec::from_iter(survey.metadata.topics.keys().cloned());
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            survey.read_settings(shard, client, names).await?;
+        }
+        for (name, source) in &survey.metadata.topics {
+            let local = shard.metadata().cluster().topic_named(name).cloned();
+            if let Some(local) = local.filter(|it| it.mirror_stage().is_none()) {
+                match check_origin(shard, client, &survey.metadata, source, &local).await {
+                    Ok(()) if adopts => survey.adopted.push(local.id),
+                    result => {
+                        let describe =
+                            |it: Refusal| format!("topic `{name}` is not copied: {}", it.message);
+                        survey.problems.extend(result.err().map(describe));
+                        survey.settings.remove(name);
+                    }
+                }
+            }
+        }
+        let settings = &survey.settings;
+        survey
+            .metadata
+            .topics
+            .retain(|name, _| settings.contains_key(name));
+        Ok(survey)
+    }
+
+    /// Applies the differences, until `deadline` if there is one.
+    pub(super) async fn apply(
+        &mut self,
+        shard: &Rc<Shard>,
+        client: &mut SourceClient,
+        definition: &Definition,
+        deadline: Option<Instant>,
+    ) {
+        for (name, source) in &self.metadata.topics {
+            let local = shard.metadata().cluster().topic_named(name).cloned();
+            let is_followed = |it: &ClusterTopic| it.mirror_stage().is_some();
+            let topic = TopicCopy {
+                shard,
+                name,
+                source,
+                settings: &self.settings[name],
+            };
+            let result = match &local {
+                // The supervisor does the rest.
+                Some(local) if is_followed(local) && deadline.is_some_and(|it| now() > it) => {
+                    Ok(())
+                }
+                None if deadline.is_some_and(|it| now() > it) => Ok(()),
+                None => topic.create(&client.name, definition).await,
+                // A topic of this name was created after the survey.
+                Some(local) if !is_followed(local) && !self.adopted.contains(&local.id) => Ok(()),
+                Some(local) if is_followed(local) => topic.update(local).await,
+                Some(local) => topic.adopt(&client.name, local).await,
+            };
+            // Another broker may have made the same change.
+            let is_added = || {
+                shard
+                    .metadata()
+                    .cluster()
+                    .topic_named(name)
+                    .is_some_and(is_followed)
+            };
+            if let Err(error) = result
+                && (local.is_some() || !is_added())
+            {
+                self.problems
+                    .push(format!("topic `{name}`: {}", error.message));
+            }
+        }
+    }
+
+    fn select(
+        &mut self,
+        shard: &Shard,
+        mirror: &str,
+        definition: &Definition,
+        adopts: bool,
+    ) -> Result<(), Refusal> {
+        let included = pattern(&definition.selection.topics)?;
+        let excluded = pattern(&definition.selection.exclude)?;
+        let cluster = shard.metadata().cluster();
+        self.metadata.topics.retain(|name, source| {
+            let local = cluster.topic_named(name);
+            let state = local.and_then(ClusterTopic::mirror);
+            if let Some(state) = state.filter(|it| it.mirror == mirror)
+                && !(adopts && state.stage == MirrorStage::Promoted)
+            {
+                let is_same = [source.topic_id, Default::default()].contains(&state.source_id);
+                return state.stage.copies() && is_same && source.error_code == 0;
+            }
+            if definition.is_halted || !included.matches(name) || excluded.matches(name) {
+                return false;
+            }
+            let describe = |why: &str| format!("topic `{}` is not copied: {why}", visible(name, 300));
+            if let Some(why) = exclusion(name, source.is_internal) {
+                self.notes.push(describe(why));
+                return false;
+            }
+            let obstacle = match local {
+                Some(local) if adopts && !local.is_read_only() => Ok(()),
+                Some(_) => Err(failure(
+                    "this cluster has a topic of that name; delete it or exclude it, or use --existing if the source's topic was copied from it",
+                )),
+                None => cluster.check_new_name(name),
+            };
+            let obstacle = obstacle.and(check(source.error_code, "Metadata", None)).err();
+            self.problems.extend(obstacle.iter().map(|it| describe(&it.message)));
+            obstacle.is_none()
+        });
+        Ok(())
+    }
+
+    async fn read_settings(
+        &mut self,
+        shard: &Shard,
+        client: &mut SourceClient,
+        names: &[String],
+    ) -> Result<(), Refusal> {
+        let resource = |name: &String| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: name.clone(),
+            configuration_keys: None,
+        };
+        let request = DescribeConfigsRequest {
+            resources: names.iter().map(resource).collect(),
+            ..DescribeConfigsRequest::default()
+        };
+        for result in client.call_any(shard, request).await?.results {
+            let name = visible(&result.resource_name, 300);
+            let checked = check(result.error_code, "DescribeConfigs", None);
+            let checked = checked.map_err(|error| error.message);
+            match checked.and_then(|()| SourceSettings::of(&result.configs)) {
+                Ok(SourceSettings { copied, unknown }) => {
+                    self.notes.extend(unknown.iter().map(|it| {
+                        format!(
+                            "topic `{name}`: Millrace has no setting {}",
+                            visible(it, 300)
+                        )
+                    }));
+                    self.settings.insert(result.resource_name, copied);
+                }
+                Err(why) => self
+                    .problems
+                    .push(format!("topic `{name}` is not copied: {why}")),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A topic of the source.
+struct TopicCopy<'a> {
+    shard: &'a Rc<Shard>,
+    name: &'a str,
+    source: &'a MetadataResponseTopic,
+    settings: &'a [(String, String)],
+}
+
+impl TopicCopy<'_> {
+    async fn create(&self, mirror: &str, definition: &Definition) -> Result<(), Refusal> {
+        let (shard, local) = (self.shard, &definition.selection.settings);
+        let mut overrides = [self.settings, local].concat();
+        let settings = TopicSettings::resolve(&shard.metadata().defaults(), &overrides);
+        let settings = settings.map_err(|error| failure(error.to_string()))?;
+        let names = local.iter().map(|(name, _)| name);
+        overrides.extend(tiering_settings::check(shard, self.name, names, &settings)?);
+        overrides.push((
+            MIRROR_STATE.to_owned(),
+            self.new_state(mirror, LeaderEpoch(0)),
+        ));
+        let replication = definition.selection.replication;
+        let request = ClusterRequest::CreateTopic {
+            name: self.name.to_owned(),
+            id: random_topic_id().map_err(|error| failure(error.to_string()))?,
+            partitions: self.partitions(),
+            replication: replication.map_or_else(|| default_replication(shard), usize::from),
+            overrides,
+            internal: false,
+        };
+        let Command::CreateTopic(topic) = shard.metadata().cluster().plan(request)? else {
+            unreachable!("the request creates a topic");
+        };
+        propose(shard, MirrorChange::CreateTopic(topic)).await?;
+        as_broker(shard).audit_change(
+            "mirror topic created",
+            Operation::Create,
+            "topic",
+            self.name,
+        );
+        Ok(())
+    }
+
+    async fn update(&self, local: &ClusterTopic) -> Result<(), Refusal> {
+        let (topic, present) = (local.id, local.partitions.len() as u32);
+        let differs = |(name, value): &&(String, String)| {
+            !local
+                .overrides
+                .iter()
+                .any(|it| it.name == *name && it.value == *value)
+        };
+        let changes = self.settings.iter().filter(differs).cloned();
+        let changes = Vec::from_iter(changes.map(|(name, value)| ConfigChange {
+            name,
+            value: Some(value),
+        }));
+        if !changes.is_empty() {
+            propose(self.shard, MirrorChange::Configure { topic, changes }).await?;
+        }
+        if let Some(more @ 1..) = self.partitions().checked_sub(present) {
+            let replication = local.replication() as usize;
+            let assignments = self
+                .shard
+                .metadata()
+                .cluster()
+                .place(topic, more, replication)?;
+            let grow = MirrorChange::Grow {
+                topic,
+                present,
+                assignments,
+            };
+            propose(self.shard, grow).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a local topic the mirror of the topic that was copied from it and promoted.
+    async fn adopt(&self, mirror: &str, local: &ClusterTopic) -> Result<(), Refusal> {
+        let highest_epoch = local.logs().map(|(_, it)| it.leader_epoch).max();
+        let (topic, state) = (
+            local.id,
+            self.new_state(mirror, highest_epoch.unwrap_or_default()),
+        );
+        propose(self.shard, MirrorChange::Adopt { topic, state }).await?;
+        self.update(local).await
+    }
+
+    fn new_state(&self, mirror: &str, local_epoch: LeaderEpoch) -> String {
+        let epochs = self.source.partitions.iter();
+        let epochs = epochs.map(|it| it.leader_epoch.try_into().unwrap_or(0));
+        let state = MirrorState {
+            stage: MirrorStage::Mirroring,
+            mirror: mirror.to_owned(),
+            source_id: self.source.topic_id,
+            first_epoch: LeaderEpoch(epochs.fold(local_epoch.0, u32::max) + EPOCH_GAP),
+            promoted_epoch: None,
+            first_producer_id: self.shard.metadata().cluster().first_mirror_producer_id(),
+            since: clock::timestamp(),
+            cause: String::new(),
+        };
+        state.to_string()
+    }
+
+    fn partitions(&self) -> u32 {
+        u32::try_from(self.source.partitions.len()).unwrap_or(u32::MAX)
+    }
+}
+
+/// Checks that the source's topic is a promoted mirror of `local`, and has copied all its records.
+async fn check_origin(
+    shard: &Rc<Shard>,
+    client: &mut SourceClient,
+    metadata: &SourceMetadata,
+    source: &MetadataResponseTopic,
+    local: &ClusterTopic,
+) -> Result<(), Refusal> {
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: local.name.to_string(),
+            configuration_keys: Some(vec![MIRROR_ORIGIN.to_owned()]),
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    let response = client.call_any(shard, request).await?;
+    let mut entries = response.results.iter().flat_map(|it| &it.configs);
+    if !entries.any(|it| it.name == MIRROR_ORIGIN && it.value == Some(local.id.to_string())) {
+        return Err(failure(
+            "the source's topic is not a promoted mirror of this cluster's",
+        ));
+    }
+    let mut positions = positions(shard, local.logs().map(|(log, _)| log).collect()).await;
+    for (log, partition) in local.logs() {
+        let position = positions
+            .remove(&log)
+            .expect("every partition has a result");
+        let (position, index) = (position.map_err(failure)?, log.partition.0.cast_signed());
+        let (address, current_leader_epoch) = metadata.leader(source, index)?;
+        // The epochs of a mirror topic's source end at the cut-over.
+        let partition = OffsetForLeaderPartition {
+            partition: index,
+            current_leader_epoch,
+            leader_epoch: partition.leader_epoch.0.cast_signed(),
+        };
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: local.name.to_string(),
+                partitions: vec![partition],
+            }],
+        };
+        let response = client.call(shard, address, request).await?;
+        let found = response.topics.first().and_then(|it| it.partitions.first());
+        check(
+            found.map_or(-1, |it| it.error_code),
+            "OffsetForLeaderEpoch",
+            None,
+        )?;
+        let cut_over = found
+            .and_then(|it| it.end_offset.try_into().ok())
+            .unwrap_or(0);
+        if !position.is_settled || position.committed > cut_over {
+            return Err(failure(format!(
+                "partition {index} has records or open transactions that the source's topic did not copy, from offset {cut_over}; export them, and delete the topic"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! The commands that repeat a request until the mirror has reached a state.
+
+use std::time::{Duration, Instant};
+
+use millrace_console::mirror::{GroupCopy, MirrorAction, MirrorStatus, Promotion, Verification};
+use serde::Serialize;
+use tokio::time::sleep;
+
+use super::{Mirror, report};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output::{Output, note};
+
+/// The pause between two requests.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time over which the rate of a copy is measured.
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+
+/// How long sealed topics may take to become writable.
+const SEALING_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The comparison of one topic with its source.
+#[derive(Default, Serialize)]
+pub(super) struct TopicVerification {
+    pub(super) topic: String,
+    pub(super) equal: u64,
+    pub(super) compacted: u64,
+    pub(super) lag: u64,
+    pub(super) differences: Vec<String>,
+}
+
+impl Mirror<'_> {
+    /// Returns the status, with the time left at the rate at which the lag shrinks.
+    pub(super) async fn progress(&self) -> Result<MirrorStatus, Failure> {
+        let (first, started_at) = (self.status().await?, Instant::now());
+        let Some(before @ 1..) = report::lag(&first) else {
+            return Ok(first);
+        };
+        sleep(SAMPLE_TIME).await;
+        let mut status = self.status().await?;
+        status.time_left_ms = report::lag(&status).filter(|lag| *lag < before).map(|lag| {
+            let rate = (before - lag) as f64 / started_at.elapsed().as_secs_f64();
+            (lag as f64 / rate * 1e3) as u64
+        });
+        Ok(status)
+    }
+
+    pub(super) async fn promote(
+        &self,
+        still: Duration,
+        wait: Duration,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let (started_at, mut noted_at) = (Instant::now(), Instant::now());
+        let mut unchanged: Option<(u64, Instant)> = None;
+        // Only an attempt to seal finds the problems of groups.
+        let mut sealing_obstacle: Option<String> = None;
+        loop {
+            let seal_at = unchanged
+                .filter(|(_, since)| since.elapsed() >= still)
+                .map(|(ends, _)| ends);
+            let promotion: Promotion = self.send(MirrorAction::Promote { seal_at }).await?;
+            if promotion.is_sealed {
+                for group in &promotion.active_groups {
+                    note(&format!(
+                        "group {group:?} still has members at the source; its later commits are not copied"
+                    ));
+                }
+                return self.until_promoted(output).await;
+            }
+            let ends = promotion.source_ends;
+            unchanged = match unchanged {
+                _ if promotion.waiting.is_some() => None,
+                Some((before, _)) if before == ends => unchanged,
+                _ => Some((ends, Instant::now())),
+            };
+            if seal_at.is_some() {
+                sealing_obstacle.clone_from(&promotion.waiting);
+            }
+            let why = promotion
+                .waiting
+                .or_else(|| sealing_obstacle.clone())
+                .unwrap_or("the source must stay still".to_owned());
+            if started_at.elapsed() > wait {
+                let name = &self.target.name;
+                let message = format!(
+                    "the topics are not promoted: {why}; they keep draining until you repeat the command or run `millctl mirror resume {name}`"
+                );
+                return Err(Failure::new(Exit::Other, message));
+            }
+            if noted_at.elapsed() > Duration::from_secs(5) {
+                note(&format!("waiting: {why}"));
+                noted_at = Instant::now();
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn fail_over(&self, output: &Output) -> Result<(), Failure> {
+        let before = self.status().await?;
+        self.send::<()>(MirrorAction::Failover).await?;
+        for topic in before.topics.iter().filter(|it| it.lag_ms > 0) {
+            let (name, age) = (&topic.topic, report::time(topic.lag_ms));
+            note(&format!(
+                "topic {name} may lack the records of the last {age}"
+            ));
+        }
+        self.until_promoted(output).await
+    }
+
+    async fn until_promoted(&self, output: &Output) -> Result<(), Failure> {
+        let started_at = Instant::now();
+        loop {
+            let status = self.status().await?;
+            let is_done = !status.topics.iter().any(|it| it.state == "sealing");
+            if is_done || started_at.elapsed() > SEALING_TIMEOUT {
+                output.result(&status, report::status)?;
+                let message = "some topics are still sealing; they become writable once all their partitions have a leader and enough replicas";
+                return is_done
+                    .then_some(())
+                    .ok_or(Failure::new(Exit::Other, message));
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn sync_groups(
+        &self,
+        groups: Vec<String>,
+        wait: Duration,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let started_at = Instant::now();
+        loop {
+            let copies: Vec<GroupCopy> =
+                self.send(MirrorAction::SyncGroups(groups.clone())).await?;
+            let obstacle = copies.iter().find_map(|it| {
+                let why = match &it.failure {
+                    Some(failure) => failure.clone(),
+                    None if it.is_active_at_source => "it has members at the source".to_owned(),
+                    None if it.behind > 0 => format!(
+                        "{} of its offsets wait for records, or for a topic whose copy has stopped",
+                        it.behind
+                    ),
+                    None if it.pending > 0 => "some of its offsets are not final".to_owned(),
+                    None => return None,
+                };
+                Some(format!(
+                    "the offsets of group {:?} are not exact: {why}",
+                    it.group
+                ))
+            });
+            match obstacle {
+                None => {
+                    output.result(&copies, |it| report::groups(it))?;
+                    let message = "some offsets differ from the source's; if the group has not moved yet, delete it in this cluster and repeat the command";
+                    return match copies.iter().all(|it| it.kept == 0) {
+                        true => Ok(()),
+                        false => Err(Failure::new(Exit::Other, message)),
+                    };
+                }
+                Some(why) if started_at.elapsed() > wait => {
+                    return Err(Failure::new(Exit::Other, why));
+                }
+                Some(_) => sleep(INTERVAL).await,
+            }
+        }
+    }
+
+    pub(super) async fn verify(&self, output: &Output) -> Result<(), Failure> {
+        let (mut results, mut noted_at) = (Vec::new(), Instant::now());
+        for status in self.status().await?.topics {
+            let mut result = TopicVerification {
+                topic: status.topic,
+                ..TopicVerification::default()
+            };
+            for partition in 0..status.partitions {
+                let mut next = Some(0);
+                while let Some(from) = next {
+                    let topic = result.topic.clone();
+                    if noted_at.elapsed() > Duration::from_secs(5) {
+                        note(&format!("comparing {topic}-{partition} from offset {from}"));
+                        noted_at = Instant::now();
+                    }
+                    let part: Verification = self
+                        .send(MirrorAction::Verify {
+                            topic,
+                            partition,
+                            from,
+                        })
+                        .await?;
+                    result.equal += part.equal;
+                    result.compacted += part.compacted;
+                    result.lag += part.next.map_or(part.lag, |_| 0);
+                    let difference = part
+                        .difference
+                        .map(|it| format!("partition {partition} at offset {it}"));
+                    result.differences.extend(difference);
+                    next = part.next;
+                }
+            }
+            results.push(result);
+        }
+        output.result(&results, |it| report::verification(it))?;
+        match results.iter().all(|it| it.differences.is_empty()) {
+            true => Ok(()),
+            false => Err(Failure::new(
+                Exit::Damage,
+                "the copy differs from its source",
+            )),
+        }
+    }
+}
