@@ -46,6 +46,10 @@ async fn data_of_earlier_releases_is_read_completely() {
                 assert_queue(&rig, queue);
                 continue;
             }
+            if holds.get("mirrored").is_some() {
+                assert_mirror(&rig, &holds).await;
+                continue;
+            }
             assert_holds(&rig, &holds).await;
             rig.shut_down();
             rig.start_again();
@@ -64,6 +68,43 @@ fn assert_queue(rig: &Rig, queue: &Value) {
     assert_eq!(json!(values), queue["values"]);
     let deliveries = ShareConsumer::new(rig, "member", &[0]).take(count("deliveries"));
     assert_eq!(json!(deliveries), queue["deliveries"]);
+}
+
+/// Checks a mirror of Apache Kafka whose source is gone: its batches, stages and group offsets.
+async fn assert_mirror(rig: &Rig, holds: &Value) {
+    let mut kafka = connect(rig);
+    for (topic, expected) in holds["mirrored"].as_object().unwrap() {
+        let from = expected["start"].as_i64().unwrap();
+        let found = batches(&kafka.fetch(topic, 0, from)).into_iter();
+        let found = found.map(|it| *RecordBatch::check(&it).unwrap().header());
+        let found = found
+            .filter(|it| it.record_count > 0)
+            .map(|it| (it.base_offset.0, it.crc));
+        assert_eq!(json!(Vec::from_iter(found)), expected["batches"], "{topic}");
+    }
+    assert_eq!(
+        committed(&mut kafka, "billing"),
+        json!({"codecs-0": [123, ""]})
+    );
+    let status = json!({"mirror": "old", "action": {"status": {}}}).to_string();
+    let response = rig
+        .client()
+        .await
+        .request(&millrace_wire::Request::Mirror(status))
+        .await;
+    let Ok(millrace_wire::Response::Text(status)) = response else {
+        panic!("{response:?}");
+    };
+    let status: Value = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["selection"]["groups"], ".*");
+    let topics = status["topics"].as_array().unwrap();
+    assert_eq!(topics.len(), 3);
+    for it in topics {
+        assert_eq!(
+            it["state"],
+            holds["mirrored"][it["topic"].as_str().unwrap()]["state"]
+        );
+    }
 }
 
 /// Checks that the first user enables authentication on a previously open cluster, which requires a

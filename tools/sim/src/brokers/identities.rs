@@ -14,12 +14,17 @@ pub(super) const MOST: u32 = 6;
 /// The cluster id of all histories.
 pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
+/// The cluster id of a mirror's source.
+pub(super) const SOURCE: ClusterId = ClusterId([8; 16]);
+
 /// Returns a broker's identity. Identities are generated once per process.
-pub(super) fn of(broker: BrokerId) -> PeerIdentity {
-    static ALL: OnceLock<Vec<PeerIdentity>> = OnceLock::new();
-    let all = ALL.get_or_init(|| {
-        let dir = std::env::temp_dir().join(format!("millrace-sim-{}", std::process::id()));
-        let made = make(&dir);
+pub(super) fn of(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
+    static ALL: [OnceLock<Vec<PeerIdentity>>; 2] = [const { OnceLock::new() }; 2];
+    let index = usize::from(cluster == SOURCE);
+    let all = ALL[index].get_or_init(|| {
+        let name = format!("millrace-sim-{}-{index}", std::process::id());
+        let dir = std::env::temp_dir().join(name);
+        let made = make(&dir, cluster);
         // A failure leaves only a few kilobytes in the temporary directory.
         let _ = std::fs::remove_dir_all(&dir);
         made
@@ -27,8 +32,8 @@ pub(super) fn of(broker: BrokerId) -> PeerIdentity {
     all[broker.0 as usize - 1].clone()
 }
 
-fn make(dir: &Path) -> Vec<PeerIdentity> {
-    let authority = Authority::open(dir, Some(CLUSTER))
+fn make(dir: &Path, cluster: ClusterId) -> Vec<PeerIdentity> {
+    let authority = Authority::open(dir, Some(cluster))
         .expect("the CA can be created in the temporary directory");
     let terms = Terms {
         hosts: Vec::new(),

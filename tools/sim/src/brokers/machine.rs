@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use millrace_engine::config::{ByteSize, Config, Layers};
 use millrace_engine::simulated::{ReplicaView, Setup, SimulatedBroker};
-use millrace_model::{BrokerEpoch, BrokerId, IncarnationId, LeaderEpoch, ShardCount};
+use millrace_model::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LeaderEpoch, ShardCount};
 use millrace_replication::cluster::NO_LOGS;
 use millrace_replication::quorum::QuorumSettings;
 use millrace_runtime::simulated::network::address;
@@ -21,6 +21,9 @@ use super::identities;
 /// The brokers' ports.
 pub(super) const QUIC: u16 = 9644;
 const KAFKA: u16 = 9092;
+
+/// The process IDs of a mirror's source exceed its broker IDs by this.
+const SOURCE_PROCESSES: u32 = 10;
 
 /// How a broker is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,20 @@ impl Machine {
         })
     }
 
+    /// Moves a new machine to the cluster that is a mirror's source.
+    pub(super) fn into_source(mut self: Rc<Self>) -> Rc<Self> {
+        let this = Rc::get_mut(&mut self).expect("the machine is new");
+        this.process = ProcessId(SOURCE_PROCESSES + this.id.0);
+        self
+    }
+
+    fn cluster(&self) -> ClusterId {
+        match self.process.0 == self.id.0 {
+            true => identities::CLUSTER,
+            false => identities::SOURCE,
+        }
+    }
+
     /// Returns the address for Kafka clients.
     pub(super) fn kafka(&self) -> SocketAddr {
         SocketAddr::new(address(self.process), KAFKA)
@@ -142,12 +159,12 @@ impl Machine {
     }
 
     fn config(&self) -> Config {
-        let at = |id: u32| address(ProcessId(id));
+        let at = |id: u32| address(ProcessId(self.process.0 - self.id.0 + id));
         let voters: Vec<String> = (1..=self.voters)
             .map(|id| format!("{id}@{}:{QUIC}", at(id)))
             .collect();
         let own = at(self.id.0);
-        let cluster = identities::CLUSTER;
+        let cluster = self.cluster();
         let journal = match self.seed.is_multiple_of(2) {
             _ if self.settings.contains("journal =") => "",
             true => "journal = \"on\"",
@@ -194,7 +211,7 @@ impl Machine {
         let setup = Setup {
             bucket: self.bucket.get().cloned(),
             config: self.config(),
-            identity: identities::of(self.id),
+            identity: identities::of(self.cluster(), self.id),
             quorum: self.quorum.get(),
             shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
             epoch: LeaderEpoch(self.incarnations.get()),

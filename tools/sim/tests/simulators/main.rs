@@ -13,6 +13,7 @@ mod damage;
 mod device_writes;
 mod directories;
 mod log_simulator;
+mod mirror;
 #[cfg(debug_assertions)]
 mod planted_broker_faults;
 #[cfg(debug_assertions)]

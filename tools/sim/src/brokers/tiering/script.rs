@@ -5,11 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_engine::simulated::{ReplicaView, TierView};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_tier::Head;
 use millrace_tier::memory::MemoryBucket;
+use millrace_wire::{Request, Response};
 
 use super::{RemoteTier, broker_settings};
 use crate::brokers::client::{Client, pause};
@@ -31,7 +32,7 @@ const STEP: Duration = Duration::from_millis(5);
 /// All methods panic if the cluster does not do as asked within 90 virtual seconds.
 pub struct Script {
     /// The simulated world. A broker's process has the broker's ID.
-    pub world: World,
+    pub world: Rc<World>,
     machines: Vec<Rc<Machine>>,
     remote: RemoteTier,
     client: Client,
@@ -88,13 +89,70 @@ impl Script {
         settings: &[(&str, &str)],
         of_broker: &str,
     ) -> Self {
+        let machines = Self::machines(seed, count, voters, of_broker);
+        let script = Self::join(Rc::new(World::new(seed)), machines, seed, settings);
+        script.create_topic(replicas, settings);
+        script
+    }
+
+    /// Starts a source with the topic on `replicas`, and an empty cluster with three voters whose
+    /// `mirror.sources` names it `old`. The source takes only Kafka requests.
+    #[must_use]
+    pub fn start_pair(
+        seed: u64,
+        replicas: &[u32],
+        settings: &[(&str, &str)],
+        of_broker: &str,
+    ) -> [Self; 2] {
+        let world = Rc::new(World::new(seed));
+        let of_both = "offsets.topic.num.partitions = 2\ndefault.replication.factor = 3";
+        let machines = Self::machines(seed, BROKERS, 1, of_both);
+        let machines = machines.into_iter().map(Machine::into_source).collect();
+        let source = Self::join(Rc::clone(&world), machines, seed, settings);
+        source.create_topic(replicas, settings);
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/source.properties");
+        let of_broker = format!("mirror.sources = \"old={file}\"\n{of_both}\n{of_broker}");
+        let machines = Self::machines(seed, 3, 3, &of_broker);
+        machines
+            .iter()
+            .for_each(|it| it.set_shards(1 + (it.id.0 as u8 + seed as u8 % 2) % 2));
+        [source, Self::join(world, machines, seed, settings)]
+    }
+
+    /// Sends a request about a mirror to broker 1, until it responds.
+    ///
+    /// # Errors
+    /// The broker's error code.
+    pub fn mirror(&self, request: String) -> Result<String, ErrorCode> {
+        let request = Request::Mirror(request);
+        self.retry("a mirror request ends", async move |client| {
+            Some(match client.any_native().await?.call(&request).await? {
+                Ok(Response::Text(text)) => Ok(text),
+                Ok(other) => panic!("unexpected response {other:?}"),
+                Err(code) if code.is_retriable() => return None,
+                Err(code) => Err(code),
+            })
+        })
+    }
+
+    fn machines(seed: u64, count: u32, voters: u32, of_broker: &str) -> Vec<Rc<Machine>> {
         let of_broker = broker_settings(&format!(
             "controller.quorum.voter.target = {voters}\nshard.memory.bytes = \"8MiB\"\n{of_broker}"
         ));
         let machine = |id| Machine::new(id, 1, voters, of_broker.clone(), seed);
-        let machines: Vec<_> = (1..=count).map(machine).collect();
+        (1..=count).map(machine).collect()
+    }
+
+    /// Starts the machines' brokers, and waits until they are a cluster.
+    fn join(
+        world: Rc<World>,
+        machines: Vec<Rc<Machine>>,
+        seed: u64,
+        settings: &[(&str, &str)],
+    ) -> Self {
+        let count = machines.len() as u32;
         let script = Self {
-            world: World::new(seed),
+            world,
             remote: RemoteTier::attach(&machines, seed),
             client: Client {
                 brokers: machines.iter().map(|it| it.kafka()).collect(),
@@ -111,8 +169,13 @@ impl Script {
             let brokers = client.metadata_of(None).await?.brokers;
             (brokers.len() == count as usize).then_some(())
         });
-        script.create_topic(replicas, settings);
         script
+    }
+
+    /// Returns the number of brokers, whose IDs start at 1.
+    #[must_use]
+    pub fn broker_count(&self) -> u32 {
+        self.machines.len() as u32
     }
 
     /// Advances virtual time.

@@ -1,0 +1,389 @@
+//! One behaviour of a mirror per test.
+
+use millrace_kafka::{
+    CreatePartitionsRequest, CreatePartitionsTopic, DeleteTopicsRequest,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use millrace_model::TransactionResult::{Abort, Commit};
+use millrace_model::{ProducerEpoch, ProducerId, Sequence};
+use millrace_sim::brokers::damage::ALL_LOGS;
+use millrace_sim::brokers::damage::files::{self, Damage, Target};
+
+use super::*;
+
+fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
+    let pair = Pair::start(seed, settings, "");
+    pair.source.produce(0..10);
+    assert_eq!(pair.create(&[]).total.offsets, 10);
+    pair.until_caught_up();
+    pair
+}
+
+#[test]
+fn interleaved_transactions_read_the_same_at_both_isolation_levels() {
+    let Pair { source, target } = &started(1, &[]);
+    let (first, second) = (source.begin("a", 10..12), source.begin("b", 12..14));
+    source.end(second, Commit);
+    source.produce(14..15);
+    target.until("the records arrive", || bounds(target).1 == 16);
+    assert_eq!(fetch(target, 0).last_stable_offset, 10);
+    source.end(first, Abort);
+    let expected = Vec::from_iter((0..10).chain(12..15));
+    assert_eq!(target.read(leader(target), 0..17), expected);
+    assert_eq!(batches(source, 0), batches(target, 0));
+}
+
+#[test]
+fn a_mirror_topic_rejects_writes_until_it_is_promoted() {
+    let pair = started(2, &[]);
+    let target = &pair.target;
+    assert_eq!(
+        produce(target, "k", None, None),
+        Err(ErrorCode::PolicyViolation)
+    );
+    assert_eq!(delete_records(target, 5), ErrorCode::PolicyViolation);
+    assert_eq!(
+        pair.try_send::<()>(MirrorAction::Delete),
+        Err(ErrorCode::PolicyViolation)
+    );
+    pair.send::<()>(MirrorAction::Drain);
+    target.pass(SECOND);
+    assert_eq!(
+        produce(target, "k", None, None),
+        Err(ErrorCode::NotEnoughReplicas)
+    );
+    pair.promote();
+    target.pass(SECOND);
+    assert_eq!(produce(target, "k", None, None), Ok(10));
+    pair.send::<()>(MirrorAction::Delete);
+}
+
+#[test]
+fn a_producer_with_the_id_of_a_sources_producer_is_never_taken_for_it() {
+    let pair = Pair::start(3, &[], "");
+    let producer = Some(ProducerStamp {
+        id: ProducerId(0),
+        epoch: ProducerEpoch(0),
+        base_sequence: Sequence(0),
+    });
+    assert_eq!(produce(&pair.source, "source", None, producer), Ok(0));
+    pair.source.end(pair.source.begin("a", 1..2), Commit);
+    pair.create(&[]);
+    pair.promote();
+    let target = &pair.target;
+    target.pass(SECOND);
+    assert_eq!(
+        produce(target, "target", None, producer),
+        Err(ErrorCode::PolicyViolation)
+    );
+    target.end(target.begin("a", 2..3), Commit);
+    assert_eq!(target.read(leader(target), 1..5), [1, 2]);
+}
+
+#[test]
+fn promotion_waits_for_an_open_transaction_and_reports_later_writes() {
+    let pair = started(4, &[]);
+    let open = pair.source.begin("a", 10..12);
+    pair.until_caught_up();
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(12) });
+    assert!(promotion.waiting.unwrap().contains("a transaction is open"));
+    pair.source.end(open, Commit);
+    pair.promote();
+    pair.assert_equal();
+    pair.source.produce(12..15);
+    assert!(pair.status().problem.unwrap().contains("3 offsets"));
+}
+
+#[test]
+fn failover_aborts_open_transactions_despite_a_crash_at_any_time() {
+    for ms in [0, 3, 10, 100] {
+        let pair = started(5 + ms, &[]);
+        let Pair { source, target } = &pair;
+        source.begin("a", 10..12);
+        source.produce(12..13);
+        pair.until_caught_up();
+        (1..=4).for_each(|broker| source.crash(broker));
+        pair.send::<()>(MirrorAction::Failover);
+        target.pass(Duration::from_millis(ms));
+        (1..=3).for_each(|broker| target.crash(broker));
+        (1..=3).for_each(|broker| target.restart(broker));
+        pair.until_status(|it| it.state == "promoted");
+        assert_eq!(bounds(target), (0, 14));
+        assert_eq!(
+            target.read(leader(target), 0..14),
+            Vec::from_iter((0..10).chain([12]))
+        );
+    }
+}
+
+#[test]
+fn the_sources_leader_epochs_end_at_the_cut_over() {
+    let pair = started(6, &[]);
+    pair.promote();
+    pair.target.pass(SECOND);
+    produce(&pair.target, "k", None, None).unwrap();
+    let request = OffsetForLeaderEpochRequest {
+        replica_id: -1,
+        topics: vec![OffsetForLeaderTopic {
+            topic: Script::TOPIC.into(),
+            partitions: vec![OffsetForLeaderPartition {
+                leader_epoch: 57,
+                ..OffsetForLeaderPartition::default()
+            }],
+        }],
+    };
+    let Response::OffsetForLeaderEpoch(response) =
+        pair.target.call(leader(&pair.target), 4, request)
+    else {
+        unreachable!();
+    };
+    let end = &response.topics[0].partitions[0];
+    assert_eq!((end.leader_epoch, end.end_offset), (57, 10));
+}
+
+#[test]
+fn group_offsets_follow_the_source_until_the_group_commits_here() {
+    let pair = started(7, &[]);
+    let Pair { source, target } = &pair;
+    for (at_source, expected) in [(7, 7), (3, 3), (99, 10)] {
+        commit(source, at_source);
+        target.until("the offset is copied", || {
+            committed(target) == Some((expected, -1))
+        });
+    }
+    (1..=3).for_each(|broker| target.stop(broker));
+    (1..=3).for_each(|broker| target.restart(broker));
+    commit(source, 4);
+    target.until("a copy is still known as one", || {
+        committed(target) == Some((4, -1))
+    });
+    commit(target, 2);
+    commit(source, 9);
+    target.pass(12 * SECOND);
+    assert_eq!(committed(target), Some((2, 77)));
+}
+
+#[test]
+fn a_log_that_starts_inside_a_batch_or_is_empty_gets_the_same_bounds() {
+    for start in [15, 20] {
+        let pair = Pair::start(8, &[], "");
+        pair.source.produce(0..10);
+        pair.source.produce(10..20);
+        assert_eq!(delete_records(&pair.source, start), ErrorCode::None);
+        pair.create(&[]);
+        assert_eq!(pair.until_caught_up().lost, 0);
+        let target = &pair.target;
+        target.until("the start follows", || bounds(target).0 == start);
+        target.pass(2 * SECOND);
+        for _ in 0..2 {
+            pair.assert_equal();
+            let leader = leader(target);
+            target.stop(leader);
+            target.restart(leader);
+            target.pass(3 * SECOND);
+        }
+        pair.source.produce(20..25);
+        pair.until_caught_up();
+        pair.assert_equal();
+    }
+}
+
+#[test]
+fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader() {
+    let pair = started(9, &[]);
+    let Pair { source, target } = &pair;
+    let open = source.begin("a", 10..12);
+    pair.until_caught_up();
+    pair.send::<()>(MirrorAction::Pause);
+    target.pass(SECOND);
+    source.end(open, Commit);
+    source.until("the marker is written", || bounds(source).1 == 13);
+    source.produce(12..20);
+    source.produce(20..22);
+    assert_eq!(delete_records(source, 21), ErrorCode::None);
+    pair.send::<()>(MirrorAction::Resume);
+    assert_eq!(pair.until_caught_up().lost, 9);
+    target.until("the start follows", || bounds(target).0 == 21);
+    assert_eq!(target.read(leader(target), 21..23), [20, 21]);
+}
+
+#[test]
+fn a_source_that_truncates_is_diverged_and_costs_no_local_record() {
+    for regrown in [0, 30] {
+        let pair = started(10, &[("unclean.leader.election.enable", "true")]);
+        let Pair { source, target } = &pair;
+        source.stop(3);
+        source.stop(4);
+        source.produce(10..20);
+        pair.until_caught_up();
+        pair.send::<()>(MirrorAction::Pause);
+        source.crash(2);
+        source.restart(3);
+        source.until_in_sync(&[3]);
+        for value in 100..100 + regrown {
+            source.produce(value..value + 1);
+        }
+        pair.send::<()>(MirrorAction::Resume);
+        pair.until_status(|it| it.state == "diverged");
+        assert_eq!(pair.verify().difference, Some(10));
+        assert_eq!(target.read(leader(target), 0..20), Vec::from_iter(0..20));
+    }
+}
+
+#[test]
+fn a_recreated_topic_changes_no_local_record_until_a_resync() {
+    let pair = started(11, &[]);
+    let Pair { source, target } = &pair;
+    let request = DeleteTopicsRequest {
+        topic_names: vec![Script::TOPIC.into()],
+        timeout_ms: 2_000,
+        ..DeleteTopicsRequest::default()
+    };
+    source.call(1, 5, request);
+    pair.until_status(|it| {
+        it.problem
+            .as_ref()
+            .is_some_and(|it| it.contains("no longer has"))
+    });
+    assert_eq!(
+        pair.try_send::<()>(MirrorAction::Resync),
+        Err(ErrorCode::PolicyViolation)
+    );
+    source.create_topic(&[2, 3, 4], &[]);
+    source.produce(100..130);
+    pair.until_status(|it| {
+        it.problem
+            .as_ref()
+            .is_some_and(|it| it.contains("recreated"))
+    });
+    assert_eq!(target.read(leader(target), 0..10), Vec::from_iter(0..10));
+    pair.send::<()>(MirrorAction::Resync);
+    pair.until_caught_up();
+    pair.assert_equal();
+}
+
+/// Writes 40 records with four keys, and waits until the source has compacted most of them away.
+fn overwrite_and_compact(source: &Script) {
+    let start = bounds(source).1;
+    for number in 0..40 {
+        produce(source, &format!("k{}", number % 4), Some(b"value"), None).unwrap();
+    }
+    source.until("the source compacts", || {
+        produce(source, "last", Some(b"value"), None).unwrap();
+        source.pass(SECOND);
+        batches(source, start).len() < 20
+    });
+}
+
+#[test]
+fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "6000"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+    ];
+    let pair = Pair::start(12, &settings, "");
+    let Pair { source, target } = &pair;
+    overwrite_and_compact(source);
+    pair.create(&[]);
+    pair.until_caught_up();
+    // An idle partition is caught up, however old its last batch is.
+    target.pass(20 * SECOND);
+    assert_eq!(pair.verify().difference, None);
+    assert_eq!(pair.status().state, "mirroring");
+    pair.send::<()>(MirrorAction::Pause);
+    produce(source, "k0", None, None).unwrap();
+    overwrite_and_compact(source);
+    source.pass(10 * SECOND);
+    pair.send::<()>(MirrorAction::Resume);
+    pair.until_status(|it| it.state == "stale");
+    pair.send::<()>(MirrorAction::Resync);
+    pair.until_caught_up();
+    assert_eq!(pair.verify().difference, None);
+}
+
+#[test]
+fn new_partitions_arrive() {
+    let pair = started(13, &[]);
+    let request = CreatePartitionsRequest {
+        topics: vec![CreatePartitionsTopic {
+            name: Script::TOPIC.into(),
+            count: 40,
+            assignments: None,
+        }],
+        timeout_ms: 2_000,
+        validate_only: false,
+    };
+    pair.source.call(1, 3, request);
+    pair.until_status(|it| it.partitions == 40 && it.lag == Some(0));
+    pair.promote();
+}
+
+#[test]
+fn a_tiered_source_fills_a_tiered_target() {
+    let [source, target] = Script::start_pair(14, &[2, 3, 4], &[], "");
+    let pair = Pair { source, target };
+    let Pair { source, target } = &pair;
+    source.end(source.begin("a", 0..5), Abort);
+    source.until("the marker is written", || bounds(source).1 == 6);
+    source.produce(5..20);
+    source.until_evicted(2, 21);
+    pair.create(&[
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "100"),
+    ]);
+    pair.until_caught_up();
+    (1..=3).for_each(|broker| target.until_evicted(broker, 21));
+    let first = leader(target);
+    target.stop(first);
+    target.restart(first);
+    source.produce(20..25);
+    assert_eq!(pair.until_caught_up().unverified, 0);
+    assert_eq!(target.read(leader(target), 0..26), Vec::from_iter(5..25));
+    assert_eq!(pair.verify().equal, 26);
+}
+
+#[test]
+fn damage_to_one_replica_of_a_mirror_topic_costs_no_record() {
+    for (seed, damage) in (20..).zip(Damage::ALL) {
+        let pair = Pair::start(seed, &[], "");
+        let Pair { source, target } = &pair;
+        source.produce(0..10);
+        source.produce(10..20);
+        assert_eq!(delete_records(source, 10), ErrorCode::None);
+        pair.create(&[]);
+        pair.until_caught_up();
+        target.pass(SECOND);
+        let broker = leader(target);
+        let older = files::snapshot(&target.disk(broker));
+        source.produce(20..30);
+        pair.until_caught_up();
+        // The source must not be needed for the repair.
+        pair.send::<()>(MirrorAction::Pause);
+        (1..=3).for_each(|broker| target.stop(broker));
+        assert!(files::apply(
+            &target.disk(broker),
+            ALL_LOGS,
+            Target::WholeLog,
+            damage,
+            &older
+        ));
+        (1..=3).for_each(|broker| target.restart(broker));
+        target.pass(5 * SECOND);
+        pair.assert_equal();
+    }
+}
+
+#[test]
+fn the_throttle_holds_across_shards() {
+    const RATE: f64 = 200_000.0;
+    let pair = Pair::start(15, &[], &format!("mirror.max.bytes.per.second = {RATE}"));
+    for _ in 0..300 {
+        produce(&pair.source, "k", Some(&[0; 10_000]), None).unwrap();
+    }
+    pair.create(&[]);
+    let start = pair.target.world.age();
+    pair.until_caught_up();
+    let rate = 3e6 / (pair.target.world.age() - start).as_secs_f64();
+    assert!((0.9..1.1).contains(&(rate / RATE)), "{rate}");
+}
