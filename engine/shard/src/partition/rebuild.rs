@@ -137,26 +137,29 @@ impl Partition {
         (exist && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources::new(replicas, self.id))
     }
 
-    /// Returns whether the leader has this log's record at `offset`. An earlier release is trusted.
-    pub(super) async fn leader_has(&self, offset: Offset) -> bool {
+    /// Returns whether the leader has this log's record at `offset`, or `None` if it cannot be
+    /// asked. An earlier release is trusted.
+    pub(super) async fn leader_has(&self, offset: Offset) -> Option<bool> {
         let Some((replicas, epoch)) = self
             .context
             .other_replicas
             .get()
             .zip(self.log.epoch_at(offset))
         else {
-            return true;
+            return Some(true);
         };
-        let Some(leader) = replicas.of(self.id).into_iter().find(|it| it.is_leader) else {
-            return false;
-        };
+        let leader = replicas.of(self.id).into_iter().find(|it| it.is_leader)?;
         let request = CopyRequest {
             offsets: offset..offset.plus(1),
             anchor: Some((offset, epoch)),
         };
         match replicas.read(leader.broker, self.id, request).await {
-            Ok(frames) => !frames.is_empty(),
-            Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
+            Ok(frames) => Some(!frames.is_empty()),
+            Err(refusal) => match refusal.code {
+                ErrorCode::InvalidRequest => Some(true),
+                ErrorCode::OffsetOutOfRange => Some(false),
+                _ => None,
+            },
         }
     }
 

@@ -40,17 +40,25 @@ impl Partition {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
         let stored = self.directory().stored_high_watermark(self.id);
+        let committed = self.role.high_watermark.get().max(stored);
+        let start = self.log.local_start();
         match cut {
             Cut::Truncate(to) | Cut::Reset(to) if is_unclean => self.set_aside(to, true).await?,
-            Cut::Truncate(to) if to < self.role.high_watermark.get().max(stored) => {
-                self.set_aside(to, true).await?
+            Cut::Truncate(to) if to < committed => self.set_aside(to, true).await?,
+            // The log diverges from its first record on.
+            Cut::Reset(to)
+                if to <= self.log.log_start()
+                    && start < committed
+                    && self.leader_has(start).await == Some(false) =>
+            {
+                self.set_aside(to, true).await?;
             }
             // An in-sync follower's leader has stayed up or compared its log.
             _ if self.role.in_sync.get() => {}
             // Such a replica is routinely reset to copy records that the leader has.
             Cut::Reset(to)
                 if (settings.cleanup_policy.compacts() || settings.tiers())
-                    && self.leader_has(to.max(self.log.local_start())).await => {}
+                    && self.leader_has(to.max(start)).await == Some(true) => {}
             Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
         }
         if let (Cut::Reset(_), Some(Snapshot::Tiered(start))) = (cut, snapshot) {

@@ -172,6 +172,33 @@ fn records_that_an_unclean_leader_lacks_are_set_aside() {
 }
 
 #[test]
+fn a_committed_log_that_diverges_from_its_start_is_set_aside() {
+    let script = Script::start(1, &[2, 3], &[("remote.storage.enable", "false")]);
+    script.until_in_sync(&[2, 3]);
+    let empty = files::snapshot(&script.disk(2));
+    script.produce(0..10);
+    script.pass(Duration::from_secs(2));
+    script.stop(3);
+    script.until_in_sync(&[2]);
+    script.stop(2);
+    let (target, damage) = (Target::WholeDisk, Damage::Older);
+    assert!(files::apply(
+        &script.disk(2),
+        ALL_LOGS,
+        target,
+        damage,
+        &empty
+    ));
+    script.restart(2);
+    assert_eq!(script.produce(10..15), 0);
+    script.restart(3);
+    script.until_in_sync(&[2, 3]);
+    let paths = Vec::from_iter(files::snapshot(&script.disk(3)).into_keys());
+    let is_kept = paths.iter().any(|it| it.ends_with("0-10-0.committed"));
+    assert!(is_kept, "{paths:?}");
+}
+
+#[test]
 fn logs_survive_the_loss_of_all_metadata() {
     passes_unless(
         || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
