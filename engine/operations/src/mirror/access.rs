@@ -38,14 +38,18 @@ pub(super) struct AccessPlan {
     remove: Vec<Acl>,
     quotas: BTreeMap<QuotaEntity, Vec<QuotaChange>>,
     warnings: Vec<String>,
+    /// Why the ACLs could not be compared.
+    pub(super) acl_error: Option<String>,
 }
 
 impl AccessPlan {
     /// Compares the clusters. What the source does not report stays as it is.
     pub(super) async fn of(shard: &Shard, client: &mut SourceClient, owner: &Principal) -> Self {
         let mut plan = Self::default();
+        let acls = plan.compare_acls(shard, client, owner).await;
+        plan.acl_error = acls.as_ref().err().map(|it| it.message.clone());
         let results = [
-            ("ACLs", plan.compare_acls(shard, client, owner).await),
+            ("ACLs", acls),
             ("quotas", plan.compare_quotas(shard, client).await),
             ("users", plan.compare_users(shard, client).await),
         ];

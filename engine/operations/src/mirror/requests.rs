@@ -134,7 +134,11 @@ impl Call<'_> {
                     Box::pin(AccessPlan::of(shard, &mut SourceClient::new(name), owner)).await;
                 let report = plan.report();
                 if applies {
+                    let acl_error = plan.acl_error.clone();
                     Box::pin(plan.apply(shard, self.caller, (owner, self.caller.address))).await?;
+                    if let Some(why) = acl_error {
+                        return Err(failure(format!("no ACL was copied: {why}")));
+                    }
                 }
                 json(report)
             }
