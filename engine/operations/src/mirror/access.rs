@@ -12,7 +12,9 @@ use millrace_kafka::{
 };
 use millrace_latency::words::visible;
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Acl, AclFilter, Command, Operation, QuotaChange, QuotaEntity};
+use millrace_replication::cluster::{
+    Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity,
+};
 use millrace_security::Principal;
 use millrace_security::quota::{altered_quotas, entity_to_wire};
 use millrace_security::rules::{Policy, Resource, Rules, Subject, created_acl};
@@ -192,6 +194,10 @@ impl AccessPlan {
             }
         }
         self.add.extend(wanted);
+        // Denials are added first and removed last, because a change can take several commands.
+        self.add.sort_by_key(|it| it.permission != Permission::Deny);
+        self.remove
+            .sort_by_key(|it| it.permission == Permission::Deny);
         Ok(())
     }
 
