@@ -121,12 +121,18 @@ impl<D: Disk> Log<D> {
         state.producers.next_stamp(id, epoch)
     }
 
-    /// Whether a transactional batch with this stamp may be appended: its transaction is open, or
+    /// Checks that a transactional batch with this stamp may be appended: its transaction is open, or
     /// `guard` is still valid.
-    #[must_use]
-    pub fn may_append_in_transaction(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
+    ///
+    /// # Errors
+    /// [`SequenceError::NoTransaction`], or [`SequenceError::Unverified`] if a retry may succeed.
+    pub fn check_in_transaction(
+        &self,
+        stamp: &ProducerStamp,
+        guard: Option<Guard>,
+    ) -> Result<(), SequenceError> {
         let state = self.shared.state.borrow();
-        state.producers.is_verified(stamp, guard)
+        state.producers.check_verified(stamp, guard)
     }
 
     /// Returns the last stable offset: the first offset of the oldest transaction that is open or

@@ -4,7 +4,8 @@
 //! A transaction's first batch is appended only after the coordinator confirms that the partition
 //! is part of it. That response may arrive after the transaction has ended here, and the batch
 //! would then open a hanging transaction. The leader therefore creates a guard before it sends the
-//! request. A marker invalidates the guard, and the append requires it.
+//! request. A marker invalidates the guard, and the append requires it. A guard that is dropped for
+//! any other reason is not the producer's fault, so its batch gets a retriable error.
 //!
 //! **Invariant:** guards exist only in memory, and a log never reuses a guard number.
 
@@ -37,6 +38,8 @@ pub enum Verification {
 pub(super) struct Guards {
     waiting: BTreeMap<(ProducerId, ProducerEpoch), Waiting>,
     next: u64,
+    /// Guards with a lower number may have been dropped without a marker.
+    dropped_below: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +94,7 @@ impl Guards {
         let waiting = self.waiting.get(&(id, epoch));
         let waiting = waiting.filter(|waiting| Some(waiting.guard) == guard);
         let Some(waiting) = waiting else {
-            return Err(SequenceError::NoTransaction { id, epoch });
+            return Err(self.rejection(id, epoch, guard));
         };
         if is_after(first, waiting.lowest) {
             let waiting = waiting.lowest;
@@ -112,6 +115,19 @@ impl Guards {
     pub(super) fn is_valid(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
         let waiting = self.waiting.get(&(stamp.id, stamp.epoch));
         guard.is_some() && waiting.map(|waiting| waiting.guard) == guard
+    }
+
+    /// Returns the error for a batch whose guard is not valid.
+    pub(super) fn rejection(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        guard: Option<Guard>,
+    ) -> SequenceError {
+        match guard.is_some_and(|it| it.0 < self.dropped_below) {
+            true => SequenceError::Unverified { id },
+            false => SequenceError::NoTransaction { id, epoch },
+        }
     }
 
     /// Removes the guard once the transaction is open.
@@ -136,16 +152,24 @@ impl Guards {
     /// Invalidates all guards without resetting the numbering.
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
+        self.dropped_below = self.next;
     }
 
     /// Continues the numbering of `before`, whose guards become invalid.
     pub(super) fn succeed(&mut self, before: &Self) {
         self.next = self.next.max(before.next);
+        self.dropped_below = self.next;
     }
 
     /// Removes the guards created before `oldest`.
     pub(super) fn expire(&mut self, oldest: Timestamp) {
-        self.waiting.retain(|_, waiting| waiting.since >= oldest);
+        self.drop_where(|waiting| waiting.since < oldest);
+    }
+
+    fn drop_where(&mut self, is_dropped: impl Fn(&Waiting) -> bool) {
+        for (_, waiting) in self.waiting.extract_if(.., |_, it| is_dropped(it)) {
+            self.dropped_below = self.dropped_below.max(waiting.guard.0 + 1);
+        }
     }
 
     fn make_room(&mut self) {
@@ -159,6 +183,6 @@ impl Guards {
             .collect();
         let (_, median, _) = numbers.select_nth_unstable(MAX_GUARDS / 2);
         let median = *median;
-        self.waiting.retain(|_, waiting| waiting.guard.0 > median);
+        self.drop_where(|waiting| waiting.guard.0 <= median);
     }
 }

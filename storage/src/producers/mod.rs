@@ -250,11 +250,18 @@ impl Producers {
         }
     }
 
-    /// Whether the producer has an open transaction, or `guard` is valid for opening one.
-    pub(crate) fn is_verified(&self, stamp: &ProducerStamp, guard: Option<Guard>) -> bool {
+    /// Checks that the producer has an open transaction, or that `guard` is valid for opening one.
+    pub(crate) fn check_verified(
+        &self,
+        stamp: &ProducerStamp,
+        guard: Option<Guard>,
+    ) -> Result<(), SequenceError> {
         let known = self.known.get(&stamp.id);
-        known.is_some_and(|known| known.is_in_transaction(stamp.epoch))
-            || self.guards.is_valid(stamp, guard)
+        let is_open = known.is_some_and(|known| known.is_in_transaction(stamp.epoch));
+        match is_open || self.guards.is_valid(stamp, guard) {
+            true => Ok(()),
+            false => Err(self.guards.rejection(stamp.id, stamp.epoch, guard)),
+        }
     }
 
     /// Applies an appended frame. Returns the transaction that it aborts, if any.

@@ -53,6 +53,13 @@ pub enum SequenceError {
         /// The batch's epoch.
         epoch: ProducerEpoch,
     },
+    /// The log was truncated or repaired while the batch waited for the coordinator, or it dropped
+    /// the guard to save memory.
+    #[error("the transaction of producer {id} must be verified again")]
+    Unverified {
+        /// The producer.
+        id: ProducerId,
+    },
     /// The batch is not transactional, but its producer has an open transaction.
     #[error("producer {id} is in a transaction, but the batch is not transactional")]
     InTransaction {
@@ -79,7 +86,7 @@ impl SequenceError {
             Self::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
             Self::NoTransaction { .. } | Self::InTransaction { .. } => ErrorCode::InvalidTxnState,
             // Every client retries after this code, and knows that the batch was not stored.
-            Self::TooManyProducers { .. } => ErrorCode::NotEnoughReplicas,
+            Self::TooManyProducers { .. } | Self::Unverified { .. } => ErrorCode::NotEnoughReplicas,
         }
     }
 }

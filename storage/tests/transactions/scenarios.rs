@@ -83,6 +83,27 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
 }
 
 #[test]
+fn a_truncation_between_verification_and_append_asks_for_a_retry() {
+    let mut world = world(16 << 10);
+    world.produce(&[1]);
+    world.produce(&[2]);
+    world.write();
+    let verified = world
+        .log
+        .verify_transaction(world.now(), &stamp(2), TransactionFlow::Tv1);
+    let Ok(Verification::Needed(guard)) = verified else {
+        panic!("nothing is open");
+    };
+    world.truncate(1);
+    let frame = super::world::frame(&[1], Some(stamp(2)), true);
+    let late = world
+        .log
+        .append_transactional(world.now(), &[frame], Some(guard));
+    assert_eq!(late.unwrap_err().code(), ErrorCode::NotEnoughReplicas);
+    world.produce_in_transaction(2, &[1]);
+}
+
+#[test]
 fn transactional_batches_are_refused_where_transactions_are_disabled() {
     let world = world(16 << 10);
     let frame = super::world::frame(&[1], Some(stamp(2)), true);

@@ -300,7 +300,7 @@ impl Partition {
     /// Returns whether a batch with this stamp belongs to a transaction that is already open in
     /// this partition, so that no coordinator has to verify it.
     pub fn is_in_transaction(&self, stamp: &ProducerStamp) -> bool {
-        self.log.may_append_in_transaction(stamp, None)
+        self.log.check_in_transaction(stamp, None).is_ok()
     }
 
     /// Counts the data sent to a consumer in the metrics.

@@ -180,9 +180,12 @@ impl Machine for GroupMachine {
         let code = match request {
             Request::CommitInTransaction(commit) => {
                 let stamp = log.next_stamp(commit.producer, commit.epoch);
-                match log.may_append_in_transaction(&stamp, guard) {
-                    true => return Ok(()),
-                    false => ErrorCode::InvalidTxnState,
+                match log.check_in_transaction(&stamp, guard) {
+                    Ok(()) => return Ok(()),
+                    Err(error) if error.code().is_retriable() => {
+                        ErrorCode::CoordinatorLoadInProgress
+                    }
+                    Err(error) => error.code(),
                 }
             }
             Request::EndTransaction { marker, flow } => match log.check_marker(marker, *flow) {
