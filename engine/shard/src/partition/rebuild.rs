@@ -157,7 +157,7 @@ impl Partition {
             Ok(frames) => Some(!frames.is_empty()),
             Err(refusal) => match refusal.code {
                 ErrorCode::InvalidRequest => Some(true),
-                ErrorCode::OffsetOutOfRange => Some(false),
+                ErrorCode::OffsetOutOfRange | ErrorCode::KafkaStorageError => Some(false),
                 _ => None,
             },
         }

@@ -36,30 +36,44 @@ impl Partition {
         spawn(Class::Foreground, cutting).detach();
     }
 
-    async fn try_cut(&self, cut: Cut, snapshot: Option<&Snapshot>) -> Result<(), ChangeError> {
+    /// Sets aside the records that a cut removes and the leader may lack. Returns false if that
+    /// depends on a leader that does not respond.
+    async fn prepare_cut(&self, cut: Cut) -> Result<bool, ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
         let stored = self.directory().stored_high_watermark(self.id);
         let committed = self.role.high_watermark.get().max(stored);
         let start = self.log.local_start();
+        // The leader of a tiered log may evict the record before it is asked.
+        let is_comparable = |to| !settings.tiers() || to <= self.log.log_start();
+        // Such a replica is reset to copy records that the leader has.
+        let is_reset_routinely = settings.cleanup_policy.compacts() || settings.tiers();
+        let is_in_sync = self.role.in_sync.get();
         match cut {
             Cut::Truncate(to) | Cut::Reset(to) if is_unclean => self.set_aside(to, true).await?,
             Cut::Truncate(to) if to < committed => self.set_aside(to, true).await?,
-            // The log diverges from its first record on.
-            Cut::Reset(to)
-                if to <= self.log.log_start()
-                    && start < committed
-                    && self.leader_has(start).await == Some(false) =>
-            {
-                self.set_aside(to, true).await?;
+            // Either the log diverges from its first record on, or the reset is routine.
+            Cut::Reset(to) if to.max(start) < committed && is_comparable(to) => {
+                match self.leader_has(to.max(start)).await {
+                    None => return Ok(false),
+                    Some(false) => self.set_aside(to, true).await?,
+                    Some(true) if is_in_sync || is_reset_routinely => {}
+                    Some(true) => self.set_aside(to, false).await?,
+                }
             }
             // An in-sync follower's leader has stayed up or compared its log.
-            _ if self.role.in_sync.get() => {}
-            // Such a replica is routinely reset to copy records that the leader has.
+            _ if is_in_sync => {}
             Cut::Reset(to)
-                if (settings.cleanup_policy.compacts() || settings.tiers())
-                    && self.leader_has(to.max(start)).await == Some(true) => {}
+                if is_reset_routinely && self.leader_has(to.max(start)).await == Some(true) => {}
             Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
+        }
+        Ok(true)
+    }
+
+    /// Returns false if the log is unchanged, and the leader must be asked again.
+    async fn try_cut(&self, cut: Cut, snapshot: Option<&Snapshot>) -> Result<bool, ChangeError> {
+        if !self.prepare_cut(cut).await? {
+            return Ok(false);
         }
         if let (Cut::Reset(_), Some(Snapshot::Tiered(start))) = (cut, snapshot) {
             self.set_aside_unstored(start.producers.offset()).await?;
@@ -70,6 +84,7 @@ impl Partition {
             (Cut::Reset(_), Some(Snapshot::Deleted(state))) => self.log.restore(state).await,
             (Cut::Reset(_), Some(Snapshot::Tiered(start))) => self.log.restore_tiered(*start).await,
         }
+        .map(|()| true)
     }
 
     /// Prepares a restart after the uploaded records, which end at `end`. The log may have the last
@@ -135,7 +150,11 @@ impl Partition {
         loop {
             let done = self.try_cut(cut, snapshot).await;
             match (done, cut) {
-                (Ok(()), _) => break,
+                (Ok(true), _) => break,
+                (Ok(false), _) => {
+                    sleep(CUT_AGAIN).await;
+                    return self.end_cut(Input::Cut(self.ends()));
+                }
                 // The common records are evicted. A reset to `to` would move the log start offset
                 // above them, so start as a new replica.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Truncate(to))
@@ -179,14 +198,18 @@ impl Partition {
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
-        self.role.reported_ends.set(ends);
-        self.role.is_cutting.set(false);
-        self.handle_input(match snapshot {
+        self.end_cut(match snapshot {
             Some(Snapshot::Tiered(_)) => {
                 Input::Restored(LogView::new(ends, self.log.leader_epochs()))
             }
             Some(Snapshot::Deleted(_)) | None => Input::Cut(ends),
         });
+    }
+
+    fn end_cut(&self, input: Input) {
+        self.role.reported_ends.set(self.ends());
+        self.role.is_cutting.set(false);
+        self.handle_input(input);
         self.write();
         self.see_to_damage();
     }
