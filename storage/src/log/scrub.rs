@@ -1,7 +1,6 @@
 //! Finds damage before a reader needs the data.
 
 use super::Log;
-use super::load::STRETCH_LEN;
 use crate::ReadError;
 use crate::disk::Disk;
 use crate::files::SegmentKey;
@@ -9,12 +8,16 @@ use crate::layout::segment_base;
 use millrace_model::Offset;
 
 impl<D: Disk> Log<D> {
-    /// Reads and validates the next blocks from `from` on, bypassing the caches. Returns the offset
+    /// Reads and validates about `len` bytes from `from` on, bypassing the caches. Returns the offset
     /// after them and their size, or `None` at the end of the files.
     ///
     /// # Errors
     /// [`ReadError`]. After corruption, [`Log::has_damage`] returns true.
-    pub async fn scrub(&self, from: Offset) -> Result<Option<(Offset, usize)>, ReadError> {
+    pub async fn scrub(
+        &self,
+        from: Offset,
+        len: usize,
+    ) -> Result<Option<(Offset, usize)>, ReadError> {
         let from = from.max(self.local_start());
         // The index and the file are released when the log is idle again.
         self.shared.state.borrow_mut().was_read = true;
@@ -22,7 +25,7 @@ impl<D: Disk> Log<D> {
         let Some(first) = self.place(from) else {
             return Ok((from < self.local_start()).then_some((from, 0)));
         };
-        let blocks = self.extended(first, STRETCH_LEN);
+        let blocks = self.extended(first, len);
         Ok(match self.load(&blocks).await? {
             Some(stretch) => {
                 let end = stretch.runs.last().map(|run| run.next);

@@ -52,7 +52,7 @@ fn remove_first_segment(machine: &Machine) {
 async fn repair(log: MemoryLog, source: MemoryLog) -> Option<u64> {
     let (mut next, mut copied) = (Offset::ZERO, 0);
     loop {
-        match log.scrub(next).await {
+        match log.scrub(next, 128 << 10).await {
             _ if log.has_damage() => {
                 copied += log.rebuild(&Source(source.clone())).await.ok()??
             }

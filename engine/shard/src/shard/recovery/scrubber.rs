@@ -23,8 +23,9 @@ use crate::shard::Shard;
 /// The first pass leaves the disk to log recovery and catch-up for this long.
 const START_DELAY: Duration = Duration::from_secs(10 * 60);
 
-/// A smaller read is paced as if it had this size, which limits the operations per second.
-const MIN_READ_LEN: usize = 128 << 10;
+/// The size of a periodic pass's reads, which a producer's write may wait for in the device. A
+/// smaller read is paced as if it had this size, which limits the operations per second.
+const READ_LEN: usize = 128 << 10;
 
 /// How long a pass waits for the repair of a log, and how often it checks.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -151,8 +152,13 @@ impl Pass<'_> {
         };
         let (mut next, end) = (Offset::ZERO, partition.log().written_end());
         let (mut failed_at, mut is_stuck) = (None, false);
+        let len = if self.is_requested {
+            usize::MAX
+        } else {
+            READ_LEN
+        };
         while next < end && !is_stuck && self.continues() && partition.ended_with().is_none() {
-            match partition.log().scrub(next).await {
+            match partition.log().scrub(next, len).await {
                 Ok(Some((reached, bytes))) => {
                     // An unreadable footer is damage, but does not fail the read.
                     if partition.log().has_damage() {
@@ -200,9 +206,7 @@ impl Pass<'_> {
             return shard.replicas().give_way(bytes).await;
         }
         let rate = shard.config().log_scrub_rate.0.max(1) as f64 / f64::from(shard.shards().get());
-        let pause = sleep(Duration::from_secs_f64(
-            bytes.max(MIN_READ_LEN) as f64 / rate,
-        ));
+        let pause = sleep(Duration::from_secs_f64(bytes.max(READ_LEN) as f64 / rate));
         let changed = or(shard.scrubber.requested.notified(), shard.config.changed());
         let ended = async {
             partition.ended().await;
