@@ -99,6 +99,59 @@ fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery()
 }
 
 #[test]
+fn a_mirrored_history_of_a_million_producers_stays_bounded_and_survives_a_restart() {
+    const PRODUCERS: i64 = 1_000_000;
+    const EXPIRATION_MS: i64 = 10_000;
+    const AT_ONCE: i64 = 20_000;
+    let settings = || TopicSettings {
+        segment_bytes: 64 << 20,
+        retention_ms: None,
+        ..small()
+    };
+    let (mut machine, mut other) = (Machine::new(1, settings()), Machine::new(2, settings()));
+    machine.storage.set_producer_expiration_ms(EXPIRATION_MS);
+    other.storage.set_producer_expiration_ms(EXPIRATION_MS);
+    let ((leader, _), (follower, _)) = (machine.open(), other.open());
+    let mut builder = BatchBuilder::new();
+    for id in 0..PRODUCERS {
+        let time = Timestamp(now().0 - PRODUCERS + id);
+        builder.append(None, None, [], time).unwrap();
+        let producer = Some(ProducerStamp {
+            id: ProducerId(id),
+            ..stamp(0, 0)
+        });
+        let mut batch = builder
+            .build(&BatchSpec {
+                producer,
+                ..BatchSpec::default()
+            })
+            .unwrap();
+        batch[..8].copy_from_slice(&id.to_be_bytes());
+        let batch = millrace_model::RecordBatch::check(&batch).unwrap();
+        leader.append_mirrored(now(), batch, time).unwrap();
+        if (id + 1) % AT_ONCE == 0 {
+            machine.write(&leader);
+            let frames = Bytes::from(machine.read_all(&leader, follower.accepted_end()));
+            follower
+                .append_replica(now(), &ReplicaRun::check(ID, vec![frames]).unwrap())
+                .unwrap();
+            other.write(&follower);
+            let producers = leader.stats().producers.max(follower.stats().producers);
+            assert!(producers <= EXPIRATION_MS as _, "{producers}");
+        }
+    }
+    drop((leader, follower));
+    for machine in [&mut machine, &mut other] {
+        let (recovered, report) = machine.open();
+        assert_eq!(
+            (recovered.accepted_end().0, report.rebuilt_footers),
+            (PRODUCERS as u64, 0)
+        );
+        assert!(produce(&recovered, PRODUCERS - 1, now()).unwrap().duplicate);
+    }
+}
+
+#[test]
 #[cfg(debug_assertions)]
 #[should_panic(expected = "is_first_remembered(&leader)")]
 fn a_planted_eviction_is_caught() {

@@ -241,7 +241,8 @@ impl Script {
     /// Returns a broker's view of the partition, if it is running and knows the topic.
     #[must_use]
     pub fn view(&self, broker: u32) -> Option<ReplicaView> {
-        self.machine(broker).replicas(TOPIC).into_iter().next()
+        let replicas = self.machine(broker).replicas(TOPIC).into_iter();
+        replicas.min_by_key(|it| it.log.partition)
     }
 
     /// Returns the error that keeps a broker from starting.

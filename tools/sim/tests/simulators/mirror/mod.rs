@@ -1,5 +1,7 @@
 //! Mirrors a simulated cluster into another.
 
+mod damage;
+mod faulty_source;
 mod histories;
 mod scenarios;
 

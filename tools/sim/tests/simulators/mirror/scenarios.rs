@@ -6,8 +6,6 @@ use millrace_kafka::{
 };
 use millrace_model::TransactionResult::{Abort, Commit};
 use millrace_model::{ProducerEpoch, ProducerId, Sequence};
-use millrace_sim::brokers::damage::ALL_LOGS;
-use millrace_sim::brokers::damage::files::{self, Damage, Target};
 
 use super::*;
 
@@ -250,6 +248,10 @@ fn a_recreated_topic_changes_no_local_record_until_a_resync() {
         Err(ErrorCode::PolicyViolation)
     );
     source.create_topic(&[2, 3, 4], &[]);
+    assert_eq!(
+        pair.try_send::<()>(MirrorAction::Resync),
+        Err(ErrorCode::PolicyViolation)
+    );
     source.produce(100..130);
     pair.until_status(|it| {
         it.problem
@@ -291,6 +293,18 @@ fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
     target.pass(20 * SECOND);
     assert_eq!(pair.verify().difference, None);
     assert_eq!(pair.status().state, "mirroring");
+    let copied = bounds(target).1;
+    for _ in 0..10 {
+        produce(source, "k1", Some(b"value"), None).unwrap();
+    }
+    target.until("the copy compacts too", || {
+        produce(source, "last", Some(b"value"), None).unwrap();
+        target.pass(SECOND);
+        let kept = batches(target, copied)
+            .into_iter()
+            .filter(|it| it.0 < copied + 10);
+        kept.count() == 1
+    });
     pair.send::<()>(MirrorAction::Pause);
     produce(source, "k0", None, None).unwrap();
     overwrite_and_compact(source);
@@ -303,8 +317,9 @@ fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
 }
 
 #[test]
-fn new_partitions_arrive() {
+fn new_partitions_and_settings_arrive() {
     let pair = started(13, &[]);
+    pair.source.configure(&[("max.message.bytes", "2000")]);
     let request = CreatePartitionsRequest {
         topics: vec![CreatePartitionsTopic {
             name: Script::TOPIC.into(),
@@ -317,6 +332,34 @@ fn new_partitions_arrive() {
     pair.source.call(1, 3, request);
     pair.until_status(|it| it.partitions == 40 && it.lag == Some(0));
     pair.promote();
+    pair.target.pass(SECOND);
+    let large = produce(&pair.target, "k", Some(&[0; 3000]), None);
+    assert_eq!(large, Err(ErrorCode::MessageTooLarge));
+}
+
+#[test]
+fn a_schedule_for_acls_that_cannot_run_is_reported() {
+    let pair = started(16, &[]);
+    pair.promote();
+    pair.send::<()>(MirrorAction::Delete);
+    let selection = Selection {
+        topics: "none".into(),
+        access: true,
+        ..Selection::default()
+    };
+    let (adds, adopts, dry_run) = (false, false, false);
+    let plan: MirrorPlan = pair.send(MirrorAction::Define {
+        selection,
+        adds,
+        adopts,
+        dry_run,
+    });
+    assert!(
+        plan.warnings[..plan.problems]
+            .iter()
+            .any(|it| it.contains("do not follow")),
+        "{plan:?}"
+    );
 }
 
 #[test]
@@ -341,37 +384,6 @@ fn a_tiered_source_fills_a_tiered_target() {
     assert_eq!(pair.until_caught_up().unverified, 0);
     assert_eq!(target.read(leader(target), 0..26), Vec::from_iter(5..25));
     assert_eq!(pair.verify().equal, 26);
-}
-
-#[test]
-fn damage_to_one_replica_of_a_mirror_topic_costs_no_record() {
-    for (seed, damage) in (20..).zip(Damage::ALL) {
-        let pair = Pair::start(seed, &[], "");
-        let Pair { source, target } = &pair;
-        source.produce(0..10);
-        source.produce(10..20);
-        assert_eq!(delete_records(source, 10), ErrorCode::None);
-        pair.create(&[]);
-        pair.until_caught_up();
-        target.pass(SECOND);
-        let broker = leader(target);
-        let older = files::snapshot(&target.disk(broker));
-        source.produce(20..30);
-        pair.until_caught_up();
-        // The source must not be needed for the repair.
-        pair.send::<()>(MirrorAction::Pause);
-        (1..=3).for_each(|broker| target.stop(broker));
-        assert!(files::apply(
-            &target.disk(broker),
-            ALL_LOGS,
-            Target::WholeLog,
-            damage,
-            &older
-        ));
-        (1..=3).for_each(|broker| target.restart(broker));
-        target.pass(5 * SECOND);
-        pair.assert_equal();
-    }
 }
 
 #[test]

@@ -1,0 +1,361 @@
+//! A scripted source with the protocol versions of Kafka 2.1, which sends what no healthy one does.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use millrace_kafka::{
+    ApiKey, ApiVersion, ApiVersionsResponse, DescribeConfigsResourceResult,
+    DescribeConfigsResponse, DescribeConfigsResult, FetchResponse, FetchableTopicResponse,
+    ListGroupsResponse, ListOffsetsPartitionResponse, ListOffsetsResponse,
+    ListOffsetsTopicResponse, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+    MetadataResponseTopic, Request, decode_request, encode_response_contiguous,
+};
+use millrace_model::{ProducerEpoch, ProducerId, Sequence};
+use millrace_runtime::simulated::network::{Connection, Transport, address, listen};
+use millrace_runtime::simulated::{ProcessId, ShardId};
+use millrace_runtime::{Class, sleep, spawn};
+
+use super::*;
+
+/// The first bootstrap server of `source.properties`.
+const PROCESS: ProcessId = ProcessId(11);
+const PORT: u16 = 9092;
+
+/// The highest version of each API. None of them changes the source.
+const VERSIONS: [(ApiKey, i16); 6] = [
+    (ApiKey::ApiVersions, 4),
+    (ApiKey::Metadata, 7),
+    (ApiKey::DescribeConfigs, 2),
+    (ApiKey::ListGroups, 2),
+    (ApiKey::ListOffsets, 4),
+    (ApiKey::Fetch, 10),
+];
+
+/// The positions in a batch of its format, its CRC and its attributes.
+const MAGIC_AT: usize = 16;
+const CRC_AT: usize = 17;
+const ATTRIBUTES_AT: usize = 21;
+
+#[derive(Default)]
+struct Source {
+    cluster: &'static str,
+    logs: Vec<Log>,
+    /// Replaces every Fetch response.
+    fetch_response: Option<&'static [u8]>,
+    throttle_ms: i32,
+    fetches: u32,
+}
+
+/// A log with one record per batch, whose value is its offset.
+#[derive(Clone, Default)]
+struct Log {
+    start: u64,
+    batches: Vec<Vec<u8>>,
+}
+
+impl Log {
+    fn end(&self) -> u64 {
+        self.start + self.batches.len() as u64
+    }
+
+    fn append(&mut self, producer: Option<ProducerStamp>) -> &mut Vec<u8> {
+        let (mut builder, offset) = (BatchBuilder::new(), self.end().to_be_bytes());
+        builder
+            .append(None, Some(&offset), [], Timestamp::NONE)
+            .unwrap();
+        let spec = BatchSpec {
+            producer,
+            ..BatchSpec::default()
+        };
+        let batch = self.batches.push_mut(builder.build(&spec).unwrap());
+        batch[..8].copy_from_slice(&offset);
+        batch
+    }
+
+    fn fetch(&self, request: &FetchPartition) -> PartitionData {
+        let skipped = (request.fetch_offset as u64).checked_sub(self.start);
+        let batches = skipped.and_then(|it| self.batches.get(it as usize..));
+        PartitionData {
+            partition_index: request.partition,
+            error_code: batches.map_or(ErrorCode::OffsetOutOfRange as i16, |_| 0),
+            log_start_offset: self.start.cast_signed(),
+            last_stable_offset: self.end().cast_signed(),
+            high_watermark: self.end().cast_signed(),
+            records: Bytes::from(batches.unwrap_or_default().concat()).into(),
+            ..PartitionData::default()
+        }
+    }
+}
+
+impl Source {
+    /// Replaces the pair's source with one whose partitions have five records from `start` on.
+    fn replace(pair: &Pair, partitions: usize, start: u64) -> Rc<RefCell<Self>> {
+        (1..=4).for_each(|broker| pair.source.crash(broker));
+        let mut log = Log {
+            start,
+            ..Log::default()
+        };
+        (0..5).for_each(|_| _ = log.append(None));
+        let (cluster, logs) = ("first", vec![log; partitions]);
+        let source = Rc::new(RefCell::new(Self {
+            cluster,
+            logs,
+            ..Self::default()
+        }));
+        let shared = Rc::clone(&source);
+        pair.source.world.start(PROCESS, ShardId(0), async move {
+            let listener = listen(PORT, Transport::Tcp, None);
+            loop {
+                let connection = listener.accept().await;
+                spawn(
+                    Class::Foreground,
+                    Self::serve(Rc::clone(&shared), connection),
+                )
+                .detach();
+            }
+        });
+        pair.create(&[]);
+        pair.until_caught_up();
+        source
+    }
+
+    async fn serve(this: Rc<RefCell<Self>>, connection: Connection) -> Option<()> {
+        let (send, receive) = connection.accept().await.ok()?;
+        let (mut received, cluster) = (BytesMut::new(), this.borrow().cluster);
+        loop {
+            let len = |it: &[u8]| it.first_chunk().map(|it| u32::from_be_bytes(*it) as usize);
+            while len(&received).is_none_or(|len| received.len() < 4 + len) {
+                received.extend_from_slice(&receive.read(1 << 16).await.ok()??);
+            }
+            let len = received.get_u32() as usize;
+            let (header, request) = decode_request(received.split_to(len).freeze()).unwrap();
+            let is_fetch = header.api == ApiKey::Fetch;
+            sleep(if is_fetch {
+                SECOND / 20
+            } else {
+                Duration::ZERO
+            })
+            .await;
+            // Another cluster does not inherit connections.
+            (this.borrow().cluster == cluster).then_some(())?;
+            let response = this.borrow_mut().respond(request);
+            let frame =
+                encode_response_contiguous(header.version, header.correlation_id, &response);
+            let replacement = this.borrow().fetch_response.filter(|_| is_fetch);
+            send.write(replacement.unwrap_or(&frame.unwrap()))
+                .await
+                .ok()?;
+        }
+    }
+
+    fn respond(&mut self, request: Request) -> Response {
+        match request {
+            Request::ApiVersions(_) => {
+                let range = |(api, max_version): (ApiKey, i16)| ApiVersion {
+                    api_key: api as i16,
+                    min_version: 0,
+                    max_version,
+                };
+                let api_keys = VERSIONS.map(range).into();
+                Response::ApiVersions(ApiVersionsResponse {
+                    api_keys,
+                    ..Default::default()
+                })
+            }
+            Request::Metadata(_) => Response::Metadata(self.metadata()),
+            Request::DescribeConfigs(_) => {
+                let setting = |(name, value): (&str, &str)| DescribeConfigsResourceResult {
+                    name: name.into(),
+                    value: Some(value.into()),
+                    ..Default::default()
+                };
+                let results = vec![DescribeConfigsResult {
+                    resource_name: Script::TOPIC.into(),
+                    configs: [("cleanup.policy", "delete"), ("retention.ms", "-1")]
+                        .map(setting)
+                        .into(),
+                    ..Default::default()
+                }];
+                Response::DescribeConfigs(DescribeConfigsResponse {
+                    results,
+                    ..Default::default()
+                })
+            }
+            Request::ListGroups(_) => Response::ListGroups(ListGroupsResponse::default()),
+            Request::ListOffsets(request) => {
+                let partitions = request.topics[0].partitions.iter().map(|it| {
+                    let log = &self.logs[it.partition_index as usize];
+                    ListOffsetsPartitionResponse {
+                        partition_index: it.partition_index,
+                        offset: if it.timestamp == -1 {
+                            log.end()
+                        } else {
+                            log.start
+                        }
+                        .cast_signed(),
+                        ..Default::default()
+                    }
+                });
+                let topics = vec![ListOffsetsTopicResponse {
+                    name: Script::TOPIC.into(),
+                    partitions: partitions.collect(),
+                }];
+                Response::ListOffsets(ListOffsetsResponse {
+                    topics,
+                    ..Default::default()
+                })
+            }
+            Request::Fetch(request) => {
+                self.fetches += 1;
+                let wanted = request.topics.iter().flat_map(|it| &it.partitions);
+                let responses = vec![FetchableTopicResponse {
+                    topic: Script::TOPIC.into(),
+                    partitions: wanted
+                        .map(|it| self.logs[it.partition as usize].fetch(it))
+                        .collect(),
+                    ..Default::default()
+                }];
+                Response::Fetch(FetchResponse {
+                    throttle_time_ms: self.throttle_ms,
+                    responses,
+                    ..Default::default()
+                })
+            }
+            other => panic!("the source does not offer {:?}", other.api()),
+        }
+    }
+
+    fn metadata(&self) -> MetadataResponse {
+        let partition = |partition_index| MetadataResponsePartition {
+            partition_index,
+            leader_id: 1,
+            leader_epoch: 57,
+            ..Default::default()
+        };
+        MetadataResponse {
+            cluster_id: Some(self.cluster.into()),
+            brokers: vec![MetadataResponseBroker {
+                node_id: 1,
+                host: address(PROCESS).to_string(),
+                port: PORT.into(),
+                ..Default::default()
+            }],
+            topics: vec![MetadataResponseTopic {
+                name: Some(Script::TOPIC.into()),
+                partitions: (0..self.logs.len() as i32).map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+}
+
+#[track_caller]
+fn until_problem(pair: &Pair, cause: &str) -> TopicStatus {
+    pair.until_status(|it| it.problem.as_ref().is_some_and(|it| it.contains(cause)))
+}
+
+#[test]
+fn an_old_format_a_bad_crc_and_a_missing_marker_fail_only_their_partitions() {
+    let pair = Pair::start(30, &[], "");
+    let source = Source::replace(&pair, 4, 0);
+    let stamp = ProducerStamp {
+        id: ProducerId(1),
+        epoch: ProducerEpoch(0),
+        base_sequence: Sequence(0),
+    };
+    let mut batch = source.borrow().logs[3].clone().append(Some(stamp)).clone();
+    batch[ATTRIBUTES_AT + 1] |= 0x10;
+    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+    source.borrow_mut().logs[3].batches.push(batch);
+    until_problem(&pair, "partition 3: the transaction at offset 5");
+    source.borrow_mut().logs[2].append(None)[CRC_AT] ^= 1;
+    until_problem(
+        &pair,
+        "partition 2: the source's batch at offset 5 is invalid",
+    );
+    source.borrow_mut().logs[1].append(None)[MAGIC_AT] = 1;
+    until_problem(
+        &pair,
+        "partition 1: the source's offset 5 has the message format 1",
+    );
+    source.borrow_mut().logs[0].append(None);
+    let status = pair.until_status(|it| it.failed == 3 && it.lag == Some(2));
+    assert_eq!(
+        (&*status.state, bounds(&pair.target)),
+        ("mirroring", (0, 6))
+    );
+    source.borrow_mut().logs[2].batches[5][CRC_AT] ^= 1;
+    pair.until_status(|it| it.failed == 2 && it.lag == Some(1));
+}
+
+#[test]
+fn a_log_that_starts_above_32_bits_has_equal_bounds_on_all_replicas() {
+    const START: u64 = 5 << 32;
+    let pair = Pair::start(31, &[], "");
+    let (source, target) = (Source::replace(&pair, 1, START), &pair.target);
+    target.pass(2 * SECOND);
+    for broker in 1..=3 {
+        target.crash(broker);
+        source.borrow_mut().logs[0].append(None);
+        target.restart(broker);
+        pair.until_caught_up();
+        target.pass(5 * SECOND);
+    }
+    for broker in 1..=3 {
+        let data = target.fetch(broker, START);
+        assert_eq!(
+            (data.log_start_offset as u64, data.high_watermark as u64),
+            (START, START + 8)
+        );
+    }
+    assert_eq!(pair.verify().equal, 8);
+}
+
+#[test]
+fn invalid_responses_and_another_cluster_change_no_local_record() {
+    let pair = Pair::start(32, &[], "");
+    let (source, target) = (Source::replace(&pair, 1, 0), &pair.target);
+    let faults: [(&str, _, Option<&[u8]>); 5] = [
+        (
+            "malformed Fetch response",
+            "first",
+            Some(&[0, 0, 0, 5, 0, 0, 0, 3, 0xff]),
+        ),
+        ("over the limit", "first", Some(&[0x7f, 0xff, 0xff, 0xff])),
+        ("no response within", "first", Some(&[])),
+        ("no response within", "first", Some(&[0, 0, 1, 0, 0])),
+        ("belongs to cluster second", "second", None),
+    ];
+    for (cause, cluster, response) in faults {
+        let copied = batches(target, 0);
+        source.borrow_mut().cluster = cluster;
+        source.borrow_mut().fetch_response = response;
+        target.pass(SECOND / 10);
+        source.borrow_mut().logs[0].append(None);
+        until_problem(&pair, cause);
+        assert_eq!(batches(target, 0), copied);
+        source.borrow_mut().cluster = "first";
+        source.borrow_mut().fetch_response = None;
+        pair.until_caught_up();
+    }
+    source.borrow_mut().logs[0] = Log::default();
+    pair.until_status(|it| it.state == "diverged");
+    assert_eq!(
+        pair.try_send::<()>(MirrorAction::Resync),
+        Err(ErrorCode::PolicyViolation)
+    );
+    assert_eq!(batches(target, 0).len(), 10);
+}
+
+#[test]
+fn the_sources_throttle_time_is_obeyed() {
+    let pair = Pair::start(33, &[], "");
+    let source = Source::replace(&pair, 1, 0);
+    source.borrow_mut().throttle_ms = 2_000;
+    source.borrow_mut().fetches = 0;
+    pair.target.pass(10 * SECOND);
+    assert_eq!(source.borrow().fetches, 5);
+}
