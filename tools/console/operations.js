@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { RealBroker } from './broker.js'
 import { deepEqual, equal, match, ok, rows, says, text, until } from './checks.js'
+import { mirrorTest } from './mirrors.js'
 import { storageTest } from './storage.js'
 
 /** The overview reports a transaction after 30 s. */
@@ -46,6 +47,7 @@ function issuer(folder) {
 
 export const withOperations = [
   storageTest,
+  mirrorTest,
   {
     name: 'an open transaction is named wherever it has an effect',
     async test({ cluster, open, kafka, look }) {

@@ -39,6 +39,7 @@ const SCREENS = [
   [/^clients$/, lazy('./clients.js', 'clients')],
   [/^settings$/, lazy('./settings.js', 'settings')],
   [/^connectors$/, lazy('./connectors.js', 'connectors')],
+  [/^mirrors$/, lazy('./mirrors.js', 'mirrors')],
   [/^disks$/, lazy('./disks.js', 'disks')],
   [/^transactions$/, lazy('./transactions.js', 'transactions')],
   [/^login$/, login],

@@ -9,7 +9,7 @@ export function notice(kind, text, ...more) {
   return h('div.notice', { class: kind, role: kind === 'bad' ? 'alert' : 'status' }, h('div', h('p', typeof text === 'string' ? prose(text) : text), more.filter(each => typeof each === 'string' && each).map(each => h('p.soft', prose(each)))), more.filter(each => each instanceof Node))
 }
 
-const CLUSTER_PAGES = { brokers: 'Brokers', settings: 'Settings', disks: 'Disks', clients: 'Clients', connectors: 'Connectors', transactions: 'Transactions', access: 'Users and ACLs' }
+const CLUSTER_PAGES = { brokers: 'Brokers', settings: 'Settings', disks: 'Disks', clients: 'Clients', connectors: 'Connectors', mirrors: 'Mirrors', transactions: 'Transactions', access: 'Users and ACLs' }
 
 /** Returns a function that renders the heading and tabs of related pages. */
 const tabbedHead = (label, pages) => (current, ...more) => h('div.head', h('h1', pages[current]),

@@ -161,7 +161,7 @@ async function probe(page) {
 
 function here(path) {
   const [screen] = path.split('/')
-  const of = { group: 'groups', queue: 'groups', queues: 'groups', 'create-topic': 'topics', access: 'brokers', clients: 'brokers', connectors: 'brokers', disks: 'brokers', settings: 'brokers', transactions: 'brokers' }[screen] ?? screen
+  const of = { group: 'groups', queue: 'groups', queues: 'groups', 'create-topic': 'topics', access: 'brokers', clients: 'brokers', connectors: 'brokers', mirrors: 'brokers', disks: 'brokers', settings: 'brokers', transactions: 'brokers' }[screen] ?? screen
   for (const link of document.querySelectorAll('nav a')) {
     const mine = new URL(link.href).pathname.slice(root.pathname.length) === of
     if (mine) link.setAttribute('aria-current', 'page')

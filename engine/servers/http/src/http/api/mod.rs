@@ -18,6 +18,7 @@
 //! | `timeline` | record counts over time |
 //! | `groups` | consumer groups and their lag |
 //! | `queues` | share groups, dead letters and delayed records |
+//! | `mirrors` | mirrors of other clusters |
 //! | `restore` | restores from an object store |
 //! | `latency` | batch latency and CPU usage |
 //! | `changes` | changes to topics, records and groups |
@@ -36,6 +37,7 @@ mod download;
 mod groups;
 mod guards;
 mod latency;
+mod mirrors;
 mod problem;
 mod queues;
 mod records;
@@ -162,6 +164,8 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::RemoveAcl => access::remove_acl(request).await,
         Endpoint::Transactions => transactions::answer(request).await,
         Endpoint::Connectors => connectors::answer(request).await,
+        Endpoint::Mirrors => mirrors::list(request).await,
+        Endpoint::Mirror => mirrors::one(request).await,
         Endpoint::Disks => cluster::disks(request).await,
         Endpoint::Settings => cluster::settings(request).await,
         Endpoint::Changes => cluster::changes(request).await,
