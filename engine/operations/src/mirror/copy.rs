@@ -495,7 +495,12 @@ impl<'a> Attempt<'a> {
     }
 
     fn count_lost(&self, lost: u64) {
-        if lost > 0 {
+        // Kafka Streams deletes the records of its repartition topics as soon as it has processed them.
+        let is_purged = || {
+            let name = self.shard.metadata().name(self.copy.log.topic);
+            name.ends_with("-repartition") && self.partition.log().settings().retention_ms.is_none()
+        };
+        if lost > 0 && !is_purged() {
             millrace_log::error!(
                 partition = self.partition.name(),
                 offsets = lost,

@@ -192,22 +192,34 @@ fn state_of(shard: &Shard, topic: TopicId) -> Option<MirrorState> {
 /// Describes this broker's lag and the problems of its supervisor, without naming a topic.
 pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Refusal> {
     let (mut lag, mut messages) = (Lag::default(), Vec::new());
+    let mut lost = 0_u64;
     if shard.metadata().cluster().mirrors().next().is_none() {
         return Ok(messages);
     }
     let collect = async |shard: Rc<Shard>| {
         let mirrors = shard.service::<Mirrors>();
-        (mirrors.lag(), mirrors.supervisor.warnings())
+        let lost = mirrors
+            .copies
+            .borrow()
+            .values()
+            .map(|it| it.lost.get())
+            .fold(0, u64::saturating_add);
+        (mirrors.lag(), lost, mirrors.supervisor.warnings())
     };
     for of_shard in shard.on_all(collect).await {
-        let (own, warnings) = of_shard?;
-        lag = lag.plus(own);
+        let (own_lag, own_lost, warnings) = of_shard?;
+        (lag, lost) = (lag.plus(own_lag), lost.saturating_add(own_lost));
         messages.extend(warnings);
     }
     if lag.ms >= REPORTED_LAG_MS {
         let (offsets, time) = (lag.offsets, age(lag.ms as f64 / 1e3));
         messages.push(format!(
             "its mirror partitions lag by {offsets} offsets and up to {time}; see `millctl mirror status`"
+        ));
+    }
+    if lost > 0 {
+        messages.push(format!(
+            "a mirror's source deleted {lost} offsets before they were copied; see `millctl mirror status`"
         ));
     }
     Ok(messages)

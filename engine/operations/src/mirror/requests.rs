@@ -22,7 +22,7 @@ use super::access::AccessPlan;
 use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
 use super::definition::{Definition, pattern, propose, set_halted, set_stage, topics_of};
 use super::peers::{self, PeerAnswer, PeerQuery};
-use super::supervisor::GroupsRequest;
+use super::supervisor::{GroupsRequest, is_cutting_over};
 use super::topics::Survey;
 use super::{failure, groups, promotion, status};
 use crate::operations::names::TopicRef;
@@ -243,6 +243,11 @@ impl Call<'_> {
                 .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
                 .await;
         }
+        if definition.selection.access && is_cutting_over(shard, name) && !(dry_run && adopts) {
+            survey.problems.push(format!(
+                "ACLs and quotas do not follow the source, because topics of `{name}` are draining or promoted; `millctl mirror sync --access` copies them once"
+            ));
+        }
         plan.problems = survey.problems.len();
         plan.warnings = survey
             .problems
@@ -309,14 +314,31 @@ impl Call<'_> {
             return Err(failure("the mirror is paused or promoted; resume it first"));
         }
         let mut client = SourceClient::new(name);
-        let metadata = client.metadata(shard, None).await?;
         let excluded = pattern(&definition.selection.exclude)?;
         let mut local = topics_of(shard, name, self.only);
         local.retain(|it| !it.state.stage.is_sealed());
-        for topic in local.iter().map(|it| &it.topic.name) {
+        let names = local.iter().map(|it| it.topic.name.to_string());
+        let metadata = client.metadata(shard, Some(names.collect())).await?;
+        let ends = client.offsets(shard, &metadata, LATEST).await;
+        let positions = peers::positions_of(shard, &local).await;
+        for it in &local {
+            let topic = &it.topic.name;
             if metadata.topic(topic, Default::default()).is_err() || excluded.matches(topic) {
                 return Err(failure(format!(
                     "the source lacks `{topic}`, or it is excluded; nothing was deleted"
+                )));
+            }
+            let mut at_source = ends.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
+            let is_empty = |log| {
+                positions[&log]
+                    .as_ref()
+                    .is_ok_and(|it| it.start == it.committed)
+            };
+            if at_source.all(|(_, end)| end.0 == 0)
+                && !it.topic.logs().all(|(log, _)| is_empty(log))
+            {
+                return Err(failure(format!(
+                    "the source reports no records of `{topic}`, so nothing was deleted; `failover` keeps this copy, and `millctl topic delete` discards it"
                 )));
             }
         }

@@ -301,7 +301,7 @@ async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec
 }
 
 /// Returns whether some topic of the mirror is draining, sealing or promoted.
-fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
+pub(super) fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
     topics_of(shard, mirror, None)
         .iter()
         .any(|it| it.state.stage == MirrorStage::Draining || it.state.stage.is_sealed())

@@ -139,7 +139,7 @@ impl Mirror<'_> {
                     Some(failure) => failure.clone(),
                     None if it.is_active_at_source => "it has members at the source".to_owned(),
                     None if it.behind > 0 => format!(
-                        "{} of its offsets wait for records, or for a topic whose copy has stopped",
+                        "{} of its offsets are beyond the copied records or the source's end, or in a topic whose copy has stopped",
                         it.behind
                     ),
                     None if it.pending > 0 => "some of its offsets are not final".to_owned(),
