@@ -6,7 +6,7 @@ from concurrent.futures import Future
 import pytest
 from cluster import VOTERS
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
-from confluent_kafka.admin import AdminClient, NewPartitions
+from confluent_kafka.admin import AdminClient, NewPartitions, OffsetSpec
 from faults import wait
 from readers import DEAD_LETTERS, REJECTED, Reader
 from stage import Stage, millctl
@@ -42,15 +42,25 @@ def reassignment(stage: Stage) -> None:
 
 
 def delete_records(stage: Stage) -> None:
-    admin, starts = AdminClient(connection(stage.cluster)), {}
+    """Mirror topics refuse the request, and follow it at their source."""
+    admin, source, starts = AdminClient(connection(stage.cluster)), AdminClient(connection(stage.source)), {}
     for topic in stage.topics:
         start = stage.backlog_offsets(topic)[1]
         (result,) = admin.delete_records([TopicPartition(topic.name, 0, start)]).values()
-        if topic.has(Kind.COMPACTED, Kind.READ_ONLY):
+        if topic.has(Kind.MIRROR):
+            assert_policy_violation(result)
+            (result,) = source.delete_records([TopicPartition(topic.name, 0, start)]).values()
+        if topic.has(Kind.COMPACTED) or topic.has(Kind.READ_ONLY) and not topic.has(Kind.MIRROR):
             assert_policy_violation(result)
         else:
             assert result.result(DEADLINE).low_watermark == start
             starts[topic.name] = start
+
+    def log_starts() -> dict[str, int]:
+        results = admin.list_offsets({TopicPartition(name, 0): OffsetSpec.earliest() for name in starts})
+        return {partition.topic: result.result(DEADLINE).offset for partition, result in results.items()}
+
+    wait(lambda: log_starts() == starts, DEADLINE, "the mirror topics have not followed the log start offsets")
     stage.forget(lambda record: stage.backlog.get(record, 0) < starts.get(record.topic, 0))
 
 
@@ -69,7 +79,7 @@ def store_outage(stage: Stage) -> None:
 
 
 def recreation(stage: Stage) -> None:
-    for cluster, topics in ((stage.cluster, stage.topics), (stage.owner, stage.attached)):
+    for cluster, topics in ((stage.source, stage.mirrored), (stage.cluster, stage.topics), (stage.owner, stage.attached)):
         admin = AdminClient(connection(cluster))
         for result in admin.delete_topics([topic.name for topic in topics]).values():
             result.result(DEADLINE)
@@ -78,19 +88,22 @@ def recreation(stage: Stage) -> None:
 
 
 def more_partitions(stage: Stage) -> None:
-    admin = AdminClient(connection(stage.cluster))
+    """Mirror topics refuse the request, and follow it at their source."""
+    admin, source = AdminClient(connection(stage.cluster)), AdminClient(connection(stage.source))
     results = admin.create_partitions([NewPartitions(topic.name, 2) for topic in stage.topics])
-    for topic in stage.attached:
+    for topic in stage.attached + stage.mirrored:
         assert_policy_violation(results[topic.name], "read-only")
-    for topic in stage.writable:
+    results |= source.create_partitions([NewPartitions(topic.name, 2) for topic in stage.local if topic in stage.mirrored])
+    for topic in stage.local:
         results[topic.name].result(DEADLINE)
         topic.partitions = 2
+    stage.follow_source()
 
 
 def restore(stage: Stage) -> None:
-    """Topics that are not tiered return empty. Consumer groups continue, and share groups start again."""
+    """Topics that are not tiered return empty, and mirror topics writable. Consumer groups continue, and share groups start again."""
     new = stage.start("restored", VOTERS, stage.settings)
-    ends = {topic.name: stage.backlog_offsets(topic)[-1] + 1 for topic in stage.writable if topic.has(Kind.TIERED)}
+    ends = {topic.name: stage.backlog_offsets(topic)[-1] + 1 for topic in stage.local if topic.has(Kind.TIERED)}
     ends[DEAD_LETTERS] = len(stage.rejected)
 
     def is_uploaded() -> bool:
@@ -101,6 +114,7 @@ def restore(stage: Stage) -> None:
     stage.cluster.end()
     stage.cluster = new
     restore_cluster(new, "--yes")
+    stage.mirrored = [topic for topic in stage.mirrored if topic in stage.attached]
     stage.forget(lambda record: Kind.TIERED not in record.topic and Kind.READ_ONLY not in record.topic)
     stage.expected[Reader.SHARE_GROUP] = Counter(stage.stored)
     stage.expected[Reader.LETTERS_BY_SHARE_GROUP].update(stage.rejected)

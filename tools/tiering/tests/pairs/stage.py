@@ -17,7 +17,7 @@ from faults import wait
 from minio import Minio
 from readers import DEAD_LETTERS, DIRECT, OF_LETTERS, REJECTED, SHARED, Deliveries, Members, Reader, scan
 from test_minio import BROKER_SETTINGS, DEADLINE
-from topics import TIERED, Kind, Record, Topic, all_topics, connection, write
+from topics import SEGMENTS, TIERED, Kind, Record, Topic, all_topics, connection, write
 
 SETTINGS = BROKER_SETTINGS | {
     "offsets.topic.num.partitions": 1,
@@ -28,6 +28,14 @@ SETTINGS = BROKER_SETTINGS | {
     "auto.leader.rebalance.enable": False,
 }
 ACCEPTS_LETTERS = {"errors.deadletterqueue.group.enable": "true"}
+# The mirrors, which all have the same source: the topics that they select, and their local settings.
+MIRRORS = {
+    "local": ("mirror,compacted.mirror,transactional.mirror", SEGMENTS),
+    "tiered": ("tiered.mirror", SEGMENTS | TIERED),
+    "owned": ("read-only.mirror", SEGMENTS | TIERED),
+    "single": (".*single.*", {}),
+    "refused": ("refused.*", {}),
+}
 
 
 def millctl(cluster: Cluster, *arguments: str) -> str:
@@ -40,12 +48,20 @@ def create(cluster: Cluster, topics: dict[str, dict[str, str]]) -> None:
         result.result(DEADLINE)
 
 
+def mirror(cluster: Cluster, name: str, *options: str) -> None:
+    """Creates a mirror. If it exists, this copies its new topics and partitions at once."""
+    topics, settings = MIRRORS[name]
+    millctl(cluster, "mirror", "create", name, "--topics", topics, *(f"--config={key}={value}" for key, value in settings.items()), *options)
+
+
 class Stage:
     def __init__(self, directory: pathlib.Path, stack: contextlib.ExitStack) -> None:
         self.directory, self.stack, self.rounds = directory, stack, itertools.count()
         self.topics = all_topics()
         self.attached = [topic for topic in self.topics if topic.has(Kind.READ_ONLY)]
-        self.writable = [topic for topic in self.topics if not topic.has(Kind.READ_ONLY)]
+        self.local = [topic for topic in self.topics if not topic.has(Kind.READ_ONLY)]
+        # The topics that are written at the source, until a restore makes them writable.
+        self.mirrored = [topic for topic in self.topics if topic.has(Kind.MIRROR)]
         # The records in the topics, those ever rejected, and the dead letters that are not sent back yet.
         self.stored: list[Record] = []
         self.rejected: set[Record] = set()
@@ -56,14 +72,28 @@ class Stage:
         self.store = stack.enter_context(Minio(directory / "minio"))
         owned = self.store.settings("owner")
         options = "&".join(f"{name}={owned[f'remote.storage.{name}']}" for name in ("endpoint", "credentials"))
-        self.settings = self.store.settings("main") | {"remote.storage.sources": f"owner={owned['remote.storage.url']}?{options}"}
-        self.owner = self.start("owner", VOTERS[:1], owned)
+        stores = {"remote.storage.sources": f"owner={owned['remote.storage.url']}?{options}"}
+        self.source = self.start("source", VOTERS[:1], self.store.settings("source") | stores)
+        (directory / "source.properties").write_text(f"bootstrap.servers={connection(self.source)['bootstrap.servers']}\n")
+        sources = {"mirror.sources": ",".join(f"{name}={directory / 'source.properties'}" for name in MIRRORS)}
+        self.settings = self.store.settings("main") | stores | sources
+        self.owner = self.start("owner", VOTERS[:1], owned | sources)
         self.cluster = self.start("main", VOTERS, self.settings)
         self.create_topics()
         create(self.cluster, {DEAD_LETTERS: ACCEPTS_LETTERS | TIERED})
         for group in SHARED:
             self.configure(group, "share.auto.offset.reset=earliest", "share.isolation.level=read_committed")
         self.configure(Reader.SHARE_GROUP, f"errors.deadletterqueue.topic.name={DEAD_LETTERS}", "errors.deadletterqueue.copy.record.enable=true")
+
+    @property
+    def writable(self) -> list[Topic]:
+        return [topic for topic in self.local if topic not in self.mirrored]
+
+    def origin(self, name: str) -> Cluster:
+        """Returns the cluster that accepts a topic's records."""
+        if any(topic.name == name for topic in self.mirrored):
+            return self.source
+        return self.owner if Kind.READ_ONLY in name else self.cluster
 
     def start(self, name: str, brokers: tuple[int, ...], settings: dict[str, str]) -> Cluster:
         (self.directory / name).mkdir()
@@ -82,23 +112,28 @@ class Stage:
         millctl(self.cluster, "queue", "alter", group, *(f"--config={setting}" for setting in settings))
 
     def create_topics(self) -> None:
-        create(self.owner, {topic.name: topic.settings for topic in self.attached})
-        create(self.cluster, {topic.name: topic.settings for topic in self.writable})
+        for cluster in (self.source, self.owner, self.cluster):
+            create(cluster, {topic.name: topic.settings for topic in self.topics if self.origin(topic.name) is cluster})
+        self.follow_source()
         for topic in self.attached:
-            self.attach(topic.name)
+            self.attach(self.cluster, topic.name)
 
-    def attach(self, name: str) -> None:
+    def follow_source(self) -> None:
+        for cluster, name in ((self.owner, "owned"), (self.cluster, "local"), (self.cluster, "tiered")):
+            mirror(cluster, name)
+
+    def attach(self, cluster: Cluster, name: str) -> None:
         topic_id = json.loads(millctl(self.owner, "topic", "describe", name, "--json"))["id"]
         wait(lambda: topic_id in millctl(self.owner, "storage", "topics", "--json"), DEADLINE, f"the store lacks {name}")
-        millctl(self.cluster, "storage", "attach", name, "--source", "owner", "--id", topic_id)
+        millctl(cluster, "storage", "attach", name, "--source", "owner", "--id", topic_id)
 
     def reset_deliveries(self) -> None:
         self.expected: Deliveries = {reader: Counter() for reader in Reader}
         self.received: Deliveries = {reader: Counter() for reader in Reader}
 
     def write(self, records: list[Record]) -> None:
-        write(self.owner, [each for each in records if Kind.READ_ONLY in each.topic])
-        write(self.cluster, [each for each in records if Kind.READ_ONLY not in each.topic])
+        for cluster in (self.source, self.owner, self.cluster):
+            write(cluster, [each for each in records if self.origin(each.topic) is cluster])
         self.expect(records)
 
     def expect(self, records: list[Record]) -> None:
@@ -136,7 +171,7 @@ class Stage:
             time.sleep(2)
             offsets = scan(self.cluster, starts)
         self.backlog = {record: offsets[record] for record in records}
-        for topic in self.writable:
+        for topic in self.local:
             if topic.has(Kind.TIERED):
                 self.await_eviction(topic)
 
@@ -150,8 +185,8 @@ class Stage:
         wait(lambda: all(int(file.stem) > first for log in logs for file in log.glob("*.log")), DEADLINE, f"{topic.name} is not evicted")
 
     def redrive(self) -> None:
-        """Sends back the letters from before the event, which compacted and read-only topics refuse."""
-        usable = [each for each in self.letters if Kind.COMPACTED not in each.topic and Kind.READ_ONLY not in each.topic]
+        """Sends back the letters from before the event, which compacted, read-only and mirror topics refuse."""
+        usable = [each for each in self.letters if Kind.COMPACTED not in each.topic and self.origin(each.topic) is self.cluster]
         report = millctl(self.cluster, "queue", "redrive", Reader.SHARE_GROUP, "--skip-unusable")
         assert f" {len(usable)} sent back, {len(self.letters) - len(usable)} skipped" in report
         self.letters = []

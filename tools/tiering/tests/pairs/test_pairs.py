@@ -3,7 +3,7 @@
     tools/tiering/run --pairs [-v] [-k EVENT]
 
 A cell is an event (`EVENTS`), a topic with up to two kinds (`Kind`) and a reader (`Reader`); `-v` lists them.
-All cells share three brokers, and another cluster owns the read-only topics.
+All cells share three brokers. A second cluster owns the read-only topics, and a third is the source of the mirror topics.
 Each event happens once: a backlog is written, the event occurs, earlier dead letters are sent back, and more records are written.
 A cell passes if its reader then receives exactly the expected records, in any order, with their partitions, keys and values.
 Where a topic refuses an event, the event checks the error and the cell checks that the records are unaffected.
@@ -16,13 +16,13 @@ from collections.abc import Iterator
 
 import pytest
 from cluster import Violation
-from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, KafkaError, KafkaException, Producer, TopicPartition
 from events import EVENTS
 from faults import wait
 from readers import DEAD_LETTERS, Reader, consumer, original, scan, worker
-from stage import ACCEPTS_LETTERS, Stage, create, millctl
+from stage import ACCEPTS_LETTERS, Stage, create, millctl, mirror
 from test_minio import DEADLINE
-from topics import SETTINGS, Kind, all_topics, producer, send
+from topics import SETTINGS, Kind, Record, all_topics, producer, send, write
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +88,7 @@ def test_dead_letter_topic_is_refused(stage: Stage, kind: Kind) -> None:
     name = f"dlq.{next(stage.rounds)}"
     create(stage.owner if kind is Kind.READ_ONLY else stage.cluster, {name: ACCEPTS_LETTERS | SETTINGS[kind]})
     if kind is Kind.READ_ONLY:
-        stage.attach(name)
+        stage.attach(stage.cluster, name)
         millctl(stage.cluster, "topic", "alter", name, "--config", "errors.deadletterqueue.group.enable=true")
     with pytest.raises(Violation, match=kind):
         stage.configure("refusal", f"errors.deadletterqueue.topic.name={name}")
@@ -99,6 +99,86 @@ def test_read_only_topics_refuse_records_and_tiering(stage: Stage) -> None:
     assert [error.code() for error in errors] == [KafkaError.POLICY_VIOLATION] * len(stage.attached)
     with pytest.raises(Violation, match="read-only topics cannot be tiered"):
         millctl(stage.cluster, "topic", "alter", Kind.READ_ONLY, "--config", "remote.storage.enable=true")
+
+
+def single_mirror(stage: Stage, prefix: str, settings: dict[str, str]) -> Record:
+    """Mirrors a new topic, because those of the cells are writable after a restore. Returns its only record."""
+    record = Record(f"{prefix}single.{next(stage.rounds)}", 0, "key", b"value")
+    create(stage.source, {record.topic: settings})
+    write(stage.source, [record])
+    mirror(stage.cluster, "single")
+    return record
+
+
+def refuse_transaction(stage: Stage, record: Record) -> Producer:
+    client = producer(stage.cluster, {"transactional.id": record.topic})
+    client.init_transactions(DEADLINE)
+    client.begin_transaction()
+    assert send(client, [record])
+    with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+        client.commit_transaction(DEADLINE)
+    return client
+
+
+def test_mirror_topics_refuse_records_and_transactions(stage: Stage) -> None:
+    record = single_mirror(stage, "", {})
+    assert [error.code() for error in send(producer(stage.cluster, {}), [record])] == [KafkaError.POLICY_VIOLATION]
+    refuse_transaction(stage, record)
+    assert not send(producer(stage.source, {}), [last := Record(record.topic, 0, "last", b"")])
+    starts = [TopicPartition(record.topic, 0, OFFSET_BEGINNING)]
+    wait(lambda: scan(stage.cluster, starts) == {record: 0, last: 1}, DEADLINE, "the copy differs")
+
+
+@pytest.mark.xfail(strict=True, raises=KafkaException, reason="EndTxn fails with INVALID_TXN_STATE if no partition was added")
+def test_transaction_that_a_mirror_topic_refused_can_be_aborted(stage: Stage) -> None:
+    refuse_transaction(stage, single_mirror(stage, "", {})).abort_transaction(DEADLINE)
+
+
+def test_mirror_topics_refuse_redrive(stage: Stage) -> None:
+    group, letters = f"refusal-{next(stage.rounds)}", f"dlq.{next(stage.rounds)}"
+    create(stage.cluster, {letters: ACCEPTS_LETTERS})
+    reject_one(stage, group, single_mirror(stage, "", {}).topic, letters)
+    with pytest.raises(Violation, match="unusable because .* read-only topic"):
+        millctl(stage.cluster, "queue", "redrive", group)
+
+
+def test_mirror_topics_refuse_dead_letters(stage: Stage) -> None:
+    name = single_mirror(stage, "dlq.", ACCEPTS_LETTERS).topic
+    with pytest.raises(Violation, match="must not be read-only"):
+        stage.configure("refusal", f"errors.deadletterqueue.topic.name={name}")
+
+
+def test_mirror_topics_refuse_local_compaction(stage: Stage) -> None:
+    with pytest.raises(Violation, match="change cleanup.policy at its source"):
+        millctl(stage.cluster, "topic", "alter", single_mirror(stage, "", {}).topic, "--config", "cleanup.policy=compact")
+
+
+def test_mirror_topics_refuse_local_delays(stage: Stage) -> None:
+    with pytest.raises(Violation, match="delivery.delay.max.ms cannot change"):
+        millctl(stage.cluster, "topic", "alter", single_mirror(stage, "", {}).topic, "--config", "delivery.delay.max.ms=60000")
+
+
+def test_mirrors_refuse_the_setting_for_delays(stage: Stage) -> None:
+    with pytest.raises(Violation, match="takes delivery.delay.max.ms from its source"):
+        mirror(stage.cluster, "refused", "--dry-run", "--config", "delivery.delay.max.ms=60000")
+
+
+def test_mirrors_refuse_a_source_topic_with_delays(stage: Stage) -> None:
+    create(stage.source, {"refused": SETTINGS[Kind.DELAYED]})
+    with pytest.raises(Violation, match="`refused` is not copied: it has delayed delivery"):
+        mirror(stage.cluster, "refused")
+    assert "refused" not in millctl(stage.cluster, "topic", "list")
+
+
+def test_mirror_of_a_read_only_topic(stage: Stage) -> None:
+    records = [Record("attached.single", 0, key, b"value") for key in "ab"]
+    create(stage.owner, {"attached.single": SETTINGS[Kind.READ_ONLY]})
+    write(stage.owner, records[:1])
+    stage.attach(stage.source, "attached.single")
+    mirror(stage.cluster, "single")
+    write(stage.owner, records[1:])
+    starts = [TopicPartition("attached.single", 0, OFFSET_BEGINNING)]
+    wait(lambda: scan(stage.cluster, starts) == {records[0]: 0, records[1]: 1}, DEADLINE, "the copy differs")
 
 
 def test_share_group_refuses_a_consumers_offsets(stage: Stage) -> None:

@@ -22,6 +22,7 @@ class Kind(enum.StrEnum):
     DELAYED = "delayed"
     TIERED = "tiered"
     READ_ONLY = "read-only"
+    MIRROR = "mirror"
 
 
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0"}
@@ -32,7 +33,12 @@ SETTINGS = {
     Kind.TIERED: TIERED,
     # These apply in the cluster that owns the topic.
     Kind.READ_ONLY: TIERED,
+    # A mirror topic's source has the settings of its other kind.
+    Kind.MIRROR: {},
 }
+SEGMENTS = {"segment.bytes": "65536"}
+# No topic can have these pairs of kinds.
+REFUSED = [(Kind.DELAYED, Kind.MIRROR)]
 
 
 @dataclass(frozen=True)
@@ -54,7 +60,7 @@ class Topic:
 
     @property
     def settings(self) -> dict[str, str]:
-        common = {"segment.bytes": "65536", "max.message.bytes": str(MAX_MESSAGE_BYTES)}
+        common = SEGMENTS | {"max.message.bytes": str(MAX_MESSAGE_BYTES)}
         return common | {name: value for kind in self.kinds for name, value in SETTINGS[kind].items()}
 
     def has(self, *kinds: Kind) -> bool:
@@ -68,7 +74,7 @@ class Topic:
 
 
 def all_topics() -> list[Topic]:
-    return [Topic(kinds) for count in range(3) for kinds in itertools.combinations(Kind, count)]
+    return [Topic(kinds) for count in range(3) for kinds in itertools.combinations(Kind, count) if kinds not in REFUSED]
 
 
 def connection(cluster: Cluster) -> dict[str, str | int]:
