@@ -29,7 +29,7 @@ class Broker:
         with open(log, "wb") as out:
             # It gets no terminal's signals: it is stopped here, when the drivers are through.
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=out, start_new_session=True)
-        addresses = self._ready()
+        self.addresses = addresses = self._ready()
         self.bootstrap, self.quic, self.http = addresses["kafka"], addresses.get("quic"), addresses.get("http")
 
     def _ready(self):
@@ -131,6 +131,11 @@ class Cluster:
 
 
 class Apache(Broker):
+    CLUSTER_ID = "bWlsbHJhY2UtaW50ZXJvcA"
+    # The directory whose pom.xml has the broker of each version.
+    PACKAGES = {"3.9": "java-3.9", "4.3": "java-4", "4.4": "apache"}
+    DEFAULT_VERSION = "4.3"
+
     def __init__(self, log, arguments=()):
         super().__init__([sys.executable, install.HERE / "apache" / "start", *arguments], log)
 

@@ -97,10 +97,10 @@ class SecuredApache(Apache):
         "security.elsewhere": "Apache Kafka asks everybody or nobody, wherever they are",
     }
 
-    def __init__(self, log: pathlib.Path) -> None:
+    def __init__(self, log: pathlib.Path, version: str = Apache.DEFAULT_VERSION) -> None:
         self.secured = _folder()
         try:
-            super().__init__(log, ["--secured", str(self.secured)])
+            super().__init__(log, ["--secured", str(self.secured), "--kafka", version])
         except BaseException:
             shutil.rmtree(self.secured, ignore_errors=True)
             raise
