@@ -5,24 +5,27 @@ the attributes of the batches that the broker hands out. Users and rules are mad
 administer them.
 """
 
+import contextlib
 import dataclasses
 import hashlib
 import os
 import socket
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
-FETCH, SASL_HANDSHAKE, CREATE_TOPICS, CREATE_ACLS, DELETE_ACLS, SASL_AUTHENTICATE = 1, 17, 19, 30, 31, 36
-ALTER_CONFIGS, ALTER_QUOTAS, ALTER_USERS = 44, 49, 51
+FETCH, SASL_HANDSHAKE, CREATE_TOPICS, INIT_PRODUCER_ID, CREATE_ACLS, DELETE_ACLS, SASL_AUTHENTICATE = 1, 17, 19, 22, 30, 31, 36
+OFFSET_COMMIT, DESCRIBE_SETTINGS, ALTER_CONFIGS, ALTER_QUOTAS, ALTER_USERS = 8, 32, 44, 49, 51
 # A broker, among what has settings.
 BROKER = 4
 # Kinds of resources, and operations, as rules have them.
-TOPIC, GROUP, TRANSACTIONAL_ID = 2, 3, 5
-ALL, READ, WRITE = 2, 3, 4
-LITERAL, ALLOW = 3, 3
+TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = 2, 3, 4, 5
+ALL, READ, WRITE, DESCRIBE, DESCRIBE_CONFIGS = 2, 3, 4, 8, 10
+LITERAL, PREFIXED = 3, 4
+DENY, ALLOW = 2, 3
 # Mechanism -> its number, and its hash.
 SCRAM = {"SCRAM-SHA-256": (1, "sha256"), "SCRAM-SHA-512": (2, "sha512")}
 ITERATIONS = 4096
+COORDINATOR_LOAD_IN_PROGRESS = 14
 CODEC_NAMES = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
@@ -33,6 +36,12 @@ def _text(value):
 
 def _ask(address, api, version, body, login=None, flexible=False):
     """The answer's body. With a login, (user, password), that comes first."""
+    with _connection(address, login) as ask:
+        return ask(api, version, body, flexible)
+
+
+@contextlib.contextmanager
+def _connection(address: str, login: tuple[str, str] | None) -> Iterator[Callable[..., bytes]]:
     host, port = address.rsplit(":", 1)
     with socket.create_connection((host, int(port)), timeout=15) as link:
         reader = link.makefile("rb")
@@ -49,7 +58,7 @@ def _ask(address, api, version, body, login=None, flexible=False):
             code = struct.unpack_from(">h", ask(SASL_AUTHENTICATE, 0, struct.pack(">i", len(said)) + said))[0]
             if code:
                 raise RuntimeError(f"the broker answered the login of {login[0]} with error code {code}")
-        return ask(api, version, body, flexible)
+        yield ask
 
 
 def create_topic(address, name, partitions=1, configs=None):
@@ -89,19 +98,50 @@ def codecs_of(address, topic, partition=0, offset=0):
     return codecs, records
 
 
+def try_fetch(address: str, topic: str, login: tuple[str, str]) -> int:
+    """Returns the error code of a fetch from the start of the second partition (Fetch v4)."""
+    body = struct.pack(">iiiibi", -1, 0, 0, 1024, 0, 1) + _text(topic) + struct.pack(">iiqi", 1, 1, 0, 1024)
+    return struct.unpack_from(">h", _ask(address, FETCH, 4, body, login), 16 + len(_text(topic)))[0]
+
+
+def try_commit(address: str, group: str, topic: str, login: tuple[str, str]) -> int:
+    """Returns the error code of a commit from outside the group (OffsetCommit v2)."""
+    body = _text(group) + struct.pack(">i", -1) + _text("") + struct.pack(">qi", -1, 1) + _text(topic) + struct.pack(">iiq", 1, 0, 0) + _text("")
+    return struct.unpack(">h", _ask(address, OFFSET_COMMIT, 2, body, login)[-2:])[0]
+
+
+def try_describe_configs(address: str, topic: str, login: tuple[str, str]) -> int:
+    """Returns the error code of a request for a topic's settings (DescribeConfigs v1)."""
+    body = struct.pack(">ib", 1, TOPIC) + _text(topic) + struct.pack(">ib", -1, 0)
+    return struct.unpack_from(">h", _ask(address, DESCRIBE_SETTINGS, 1, body, login), 8)[0]
+
+
+def skip_producer_ids(address: str, below: int, login: tuple[str, str]) -> None:
+    """Uses up the producer IDs below a bound (InitProducerId v1)."""
+    with _connection(address, login) as ask:
+        producer_id = -1
+        while producer_id < below - 1:
+            code, producer_id = struct.unpack_from(">hq", ask(INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 0)), 4)
+            if code not in (0, COORDINATOR_LOAD_IN_PROGRESS):
+                raise RuntimeError(f"the broker answered InitProducerId with error code {code}")
+
+
 @dataclasses.dataclass(frozen=True)
 class Rule:
-    """What a user may do with a topic or a group, from wherever."""
+    """An ACL."""
 
     kind: int
     name: str
     user: str
     operation: int = ALL
+    permission: int = ALLOW
+    pattern: int = LITERAL
+    host: str = "*"
 
     def encoded(self) -> bytes:
         """As in a request that makes it, and in one that takes it away."""
-        named = struct.pack(">b", self.kind) + _text(self.name) + struct.pack(">b", LITERAL)
-        return named + _text(f"User:{self.user}") + _text("*") + struct.pack(">bb", self.operation, ALLOW)
+        named = struct.pack(">b", self.kind) + _text(self.name) + struct.pack(">b", self.pattern)
+        return named + _text(f"User:{self.user}") + _text(self.host) + struct.pack(">bb", self.operation, self.permission)
 
 
 def create_rules(address: str, rules: Iterable[Rule], login: tuple[str, str] | None = None) -> None:
