@@ -112,7 +112,7 @@ final class Streams {
         return List.of(from, to, "--protocol", protocol, "--bootstrap", context.bootstrap, "--client", context.client, "--prefix", context.prefix);
     }
 
-    /** One of the programs that are killed. */
+    /** One of the programs that are killed, and the application that ../../live migrates. */
     public static void main(String[] arguments) throws Exception {
         Map<String, String> options = new HashMap<>();
         for (int place = 2; place + 1 < arguments.length; place += 2) options.put(arguments[place], arguments[place + 1]);
@@ -120,8 +120,11 @@ final class Streams {
         counts(builder, arguments[0], number -> number.substring(number.length() - 1)).toStream()
             .mapValues((digit, count) -> digit + ":" + count).to(arguments[1], Produced.with(Serdes.String(), Serdes.String()));
         String protocol = options.get("--protocol");
-        Program program = new Program(new Suite.Context(options), "killed-" + protocol, builder,
-            Map.of("group.protocol", protocol, "processing.guarantee", StreamsConfig.EXACTLY_ONCE_V2));
+        Map<String, Object> settings = new HashMap<>(Map.of("group.protocol", protocol, "processing.guarantee", StreamsConfig.EXACTLY_ONCE_V2));
+        Properties file = new Properties();
+        if (options.containsKey("--settings")) file.load(Files.newBufferedReader(Path.of(options.get("--settings"))));
+        file.forEach((name, value) -> settings.put((String) name, value));
+        Program program = new Program(new Suite.Context(options), "killed-" + protocol, builder, settings);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> program.streams.close(Duration.ofSeconds(15))));
         Thread.currentThread().join();
     }
