@@ -1,6 +1,6 @@
 //! Copies the committed offsets of the source's groups.
 //!
-//! **Invariant:** a copied offset never exceeds the committed end of its partition, so a consumer
+//! **Invariant:** a copied offset never exceeds the end of the copied records, so a consumer
 //! that moves cannot skip a record.
 //! **Invariant:** a copy never replaces what a group has committed in this cluster.
 
@@ -220,7 +220,8 @@ impl<'a> SourceGroup<'a> {
             offsets.retain_mut(|(index, offset, _)| {
                 let position =
                     log_of(topic, *index).and_then(|log| positions.get(&log)?.as_ref().ok());
-                let end = position.map(|it| it.committed);
+                // A failover may have sealed the topic since the source's offsets were read.
+                let end = position.map(|it| it.copied);
                 self.report.pending += usize::from(end.is_none());
                 self.report.behind += usize::from(end.is_some_and(|end| end < *offset));
                 end.map(|end| *offset = end.min(*offset)).is_some()

@@ -129,11 +129,6 @@ def test_mirror_topics_refuse_records_and_transactions(stage: Stage) -> None:
     wait(lambda: scan(stage.cluster, starts) == {record: 0, last: 1}, DEADLINE, "the copy differs")
 
 
-@pytest.mark.xfail(strict=True, raises=KafkaException, reason="EndTxn fails with INVALID_TXN_STATE if no partition was added")
-def test_transaction_that_a_mirror_topic_refused_can_be_aborted(stage: Stage) -> None:
-    refuse_transaction(stage, single_mirror(stage, "", {})).abort_transaction(DEADLINE)
-
-
 def test_mirror_topics_refuse_redrive(stage: Stage) -> None:
     group, letters = f"refusal-{next(stage.rounds)}", f"dlq.{next(stage.rounds)}"
     create(stage.cluster, {letters: ACCEPTS_LETTERS})

@@ -66,7 +66,11 @@ fn run(seed: u64) {
             .copied;
         let before_failover = |cluster| batches(cluster, 0).into_iter().filter(|it| it.0 < copied);
         assert!(before_failover(source).eq(before_failover(target)));
-        assert!(committed(target).is_none_or(|it| it.0 <= copied && Some(it.0) <= position));
+        let offset = committed(target).map(|it| it.0);
+        assert!(
+            offset <= position.min(Some(copied)),
+            "{offset:?} exceeds {position:?} or {copied}"
+        );
     }
     let data = fetch(target, 0);
     assert_eq!(data.last_stable_offset, data.high_watermark);

@@ -6,6 +6,7 @@ use millrace_kafka::{
 };
 use millrace_model::TransactionResult::{Abort, Commit};
 use millrace_model::{ProducerEpoch, ProducerId, Sequence};
+use millrace_runtime::simulated::ProcessId;
 
 use super::*;
 
@@ -159,6 +160,25 @@ fn group_offsets_follow_the_source_until_the_group_commits_here() {
     commit(source, 9);
     target.pass(12 * SECOND);
     assert_eq!(committed(target), Some((2, 77)));
+}
+
+#[test]
+fn a_group_offset_that_arrives_after_a_failover_skips_no_new_record() {
+    let pair = started(17, &[]);
+    let Pair { source, target } = &pair;
+    commit(source, 99);
+    target.until("the offset is copied", || {
+        committed(target) == Some((10, -1))
+    });
+    let sources = || (11..=14).map(ProcessId);
+    sources().for_each(|it| source.world.cut(it, ProcessId(1)));
+    target.pass(6 * SECOND);
+    pair.send::<()>(MirrorAction::Failover);
+    target.pass(2 * SECOND);
+    assert_eq!(produce(target, "k", None, None), Ok(10));
+    sources().for_each(|it| source.world.heal_cut(it, ProcessId(1)));
+    target.pass(10 * SECOND);
+    assert_eq!(committed(target), Some((10, -1)));
 }
 
 #[test]
