@@ -69,6 +69,8 @@ pub(super) struct RoleState {
     awaits_comparison: Cell<bool>,
     /// The leader epoch whose recovery appends its markers only after that comparison.
     deferred_markers: Cell<Option<LeaderEpoch>>,
+    /// The offset of a postponed reset that would remove committed records which the leader lacks.
+    doubted_reset: Cell<Option<Offset>>,
     /// Whether a leader has verified this log since it was opened.
     has_followed: Cell<bool>,
     /// As a follower: the frames that belong to the current input, and their permits.
@@ -103,6 +105,7 @@ impl RoleState {
             named: Cell::new(false),
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
+            doubted_reset: Cell::new(None),
             has_followed: Cell::new(false),
             incoming: RefCell::default(),
             snapshot: Cell::default(),

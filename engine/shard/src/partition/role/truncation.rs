@@ -37,7 +37,7 @@ impl Partition {
     }
 
     /// Sets aside the records that a cut removes and the leader may lack. Returns false if that
-    /// depends on a leader that does not respond.
+    /// depends on a response that the leader has yet to give or to confirm.
     async fn prepare_cut(&self, cut: Cut) -> Result<bool, ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
@@ -56,6 +56,10 @@ impl Partition {
             Cut::Reset(to) if to.max(start) < committed && is_comparable(to) => {
                 match self.leader_has(to.max(start)).await {
                     None => return Ok(false),
+                    // Its retention may have passed `to`, which the next subscription shows.
+                    Some(false) if self.role.doubted_reset.replace(Some(to)) != Some(to) => {
+                        return Ok(false);
+                    }
                     Some(false) => self.set_aside(to, true).await?,
                     Some(true) if is_in_sync || is_reset_routinely => {}
                     Some(true) => self.set_aside(to, false).await?,
@@ -195,6 +199,7 @@ impl Partition {
             Some(Snapshot::Deleted(_)) | None => "truncated the log",
         };
         millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
+        self.role.doubted_reset.set(None);
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
