@@ -51,6 +51,20 @@ pub(super) struct GroupOffsets {
     offsets: Vec<GroupOffset>,
 }
 
+impl GroupOffsets {
+    /// Rejects offsets that were limited to the records of a topic that has since been replaced.
+    fn check_topic(&self, shard: &Shard) -> Result<(), Refusal> {
+        let cluster = shard.metadata().cluster();
+        match cluster.topic_named(&self.topic).and_then(|it| it.mirror()) {
+            Some(state) if state.since.0 == self.since_ms => Ok(()),
+            _ => Err(failure(format!(
+                "topic `{}` is being created or replaced",
+                self.topic
+            ))),
+        }
+    }
+}
+
 /// A group at the source, with its offsets in mirror topics.
 struct SourceGroup<'a> {
     report: GroupCopy,
@@ -264,6 +278,7 @@ async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<usize, Refusal
 
 /// Stores offsets at their coordinator, which is this broker. Returns how many were not replaced.
 pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<usize, Refusal> {
+    copy.check_topic(shard)?;
     let send = |request| Box::pin(Groups::of(shard).call(Client::default(), request));
     let refusal = |code: ErrorCode| {
         failure(format!(
@@ -348,6 +363,7 @@ async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<us
     if count == 0 {
         return Ok(kept);
     }
+    copy.check_topic(shard)?;
     match share_groups::alter_offsets(shard, &caller, &copy.group, raised).await {
         Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(kept + count),
         results => results?

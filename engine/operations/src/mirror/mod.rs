@@ -151,15 +151,19 @@ impl Mirrors {
     fn follow(&self, shard: &Rc<Shard>, log: LogId, state: Option<&MirrorState>) {
         let wanted = state.and_then(|state| Some((state, shard.metadata().led(log).ok()?)));
         let mut copies = self.copies.borrow_mut();
+        let mut lost = 0;
         if let Some(copy) = copies.get(&log) {
             if wanted.is_some_and(|(state, epoch)| copy.continues(state, epoch)) {
                 return;
             }
+            lost = copy.lost.get();
             copy.end();
             copies.remove(&log);
         }
         if let Some((state, epoch)) = wanted {
-            copies.insert(log, PartitionCopy::start(shard, log, state, epoch));
+            let copy = PartitionCopy::start(shard, log, state, epoch);
+            copy.lost.set(lost);
+            copies.insert(log, copy);
         }
     }
 

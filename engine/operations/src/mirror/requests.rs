@@ -319,6 +319,7 @@ impl Call<'_> {
         local.retain(|it| !it.state.stage.is_sealed());
         let names = local.iter().map(|it| it.topic.name.to_string());
         let metadata = client.metadata(shard, Some(names.collect())).await?;
+        let starts = client.offsets(shard, &metadata, EARLIEST).await;
         let ends = client.offsets(shard, &metadata, LATEST).await;
         let positions = peers::positions_of(shard, &local).await;
         for it in &local {
@@ -328,17 +329,22 @@ impl Call<'_> {
                     "the source lacks `{topic}`, or it is excluded; nothing was deleted"
                 )));
             }
-            let mut at_source = ends.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
-            let is_empty = |log| {
-                positions[&log]
-                    .as_ref()
-                    .is_ok_and(|it| it.start == it.committed)
-            };
-            if at_source.all(|(_, end)| end.0 == 0)
-                && !it.topic.logs().all(|(log, _)| is_empty(log))
-            {
+            for (log, _) in it.topic.logs() {
+                let position = positions[&log].as_ref();
+                if position.is_ok_and(|it| it.start == it.committed) {
+                    continue;
+                }
+                let (index, count) = (log.partition.0, metadata.topics[&**topic].partitions.len());
+                let key = (topic.clone(), index.cast_signed());
+                let why = match starts.get(&key).zip(ends.get(&key)) {
+                    Some((start, end)) if start < end => continue,
+                    None if (index as usize) < count => "cannot serve it now",
+                    _ => {
+                        "has no records in it; `failover` keeps the copy, and `millctl topic delete` discards it"
+                    }
+                };
                 return Err(failure(format!(
-                    "the source reports no records of `{topic}`, so nothing was deleted; `failover` keeps this copy, and `millctl topic delete` discards it"
+                    "nothing was deleted, because {topic}-{index} may have the only copy of its records: the source {why}"
                 )));
             }
         }

@@ -188,6 +188,7 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
                 "GET /ui" | "GET /api/v1/queue" | "GET /api/v1/group" | "DELETE /api/v1/group" => {
                     404
                 }
+                "GET /api/v1/mirror" => 404,
                 route if route.contains(" /dev/") => 404,
                 _ => 200,
             };

@@ -359,3 +359,21 @@ fn the_sources_throttle_time_is_obeyed() {
     pair.target.pass(10 * SECOND);
     assert_eq!(source.borrow().fetches, 5);
 }
+
+#[test]
+fn a_resync_needs_records_in_every_partition_that_has_some_here() {
+    let pair = Pair::start(34, &[], "");
+    let source = Source::replace(&pair, 2, 0);
+    source.borrow_mut().logs[1] = Log {
+        start: 1,
+        ..Log::default()
+    };
+    assert_eq!(
+        pair.try_send::<()>(MirrorAction::Resync),
+        Err(ErrorCode::PolicyViolation)
+    );
+    assert_eq!(pair.status().copied, 10);
+    source.borrow_mut().logs[1].append(None);
+    pair.send::<()>(MirrorAction::Resync);
+    pair.until_status(|it| it.copied == 6 && it.lag == Some(0));
+}

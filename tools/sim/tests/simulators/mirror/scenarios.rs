@@ -223,6 +223,8 @@ fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader
     assert_eq!(pair.until_caught_up().lost, 9);
     target.until("the start follows", || bounds(target).0 == 21);
     assert_eq!(target.read(leader(target), 21..23), [20, 21]);
+    pair.send::<()>(MirrorAction::Pause);
+    assert_eq!(pair.until_status(|it| it.state == "paused").lost, 9);
 }
 
 #[test]
