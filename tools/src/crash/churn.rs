@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -75,7 +74,7 @@ impl ChurnTest {
         let command = BrokerCommand {
             bin: options.bin.clone(),
             data_dir: options.dir.join("data"),
-            quic: SocketAddr::from(([127, 0, 0, 1], 0)),
+            quic: super::restartable_address(),
             log_file: options.dir.join("broker.log"),
             args: ["--http", "127.0.0.1:0", "--kafka", "none"]
                 .map(Into::into)
@@ -115,7 +114,6 @@ impl ChurnTest {
         let started = Instant::now();
         let (broker, address) = self.command.start().await.map_err(in_words)?;
         self.totals.longest_start = self.totals.longest_start.max(started.elapsed());
-        self.command.quic = address;
         let trust = Trust::FirstUse(self.options.dir.join("known_brokers"));
         let mut connect = ConnectOptions::new(address, trust);
         connect.request_timeout = REQUEST_TIMEOUT;

@@ -18,4 +18,15 @@ mod reader;
 mod run;
 mod writers;
 
+use std::net::{SocketAddr, UdpSocket};
+
 pub use run::{CrashTest, Failed, Options, Totals};
+
+/// Returns a free address for a broker that restarts. Its port is below Linux's ephemeral range, so
+/// no client can take it while the broker is down.
+fn restartable_address() -> SocketAddr {
+    let address = |_| SocketAddr::from(([127, 0, 0, 1], fastrand::u16(10_000..32_000)));
+    let free = (0..100).map(address).find(|it| UdpSocket::bind(it).is_ok());
+    // The broker reports why it cannot bind.
+    free.unwrap_or_else(|| address(0))
+}

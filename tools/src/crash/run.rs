@@ -6,7 +6,6 @@
 
 use std::ffi::OsString;
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -152,7 +151,7 @@ impl CrashTest {
         let command = BrokerCommand {
             bin: options.bin.clone(),
             data_dir: options.dir.join("data"),
-            quic: SocketAddr::from(([127, 0, 0, 1], 0)),
+            quic: super::restartable_address(),
             log_file: options.dir.join("broker.log"),
             args: arguments((options.partitions > 0).then_some(MOST_SHARDS - 1)),
         };
@@ -234,8 +233,7 @@ impl CrashTest {
 
     async fn start(&mut self) -> Result<BrokerProcess, String> {
         let started = Instant::now();
-        let (broker, address) = self.command.start().await.map_err(in_words)?;
-        self.command.quic = address;
+        let (broker, _) = self.command.start().await.map_err(in_words)?;
         self.usual_start = started.elapsed();
         self.totals.longest_start = self.totals.longest_start.max(self.usual_start);
         Ok(broker)
