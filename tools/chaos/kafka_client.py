@@ -214,6 +214,7 @@ def consume(bootstrap, topic, group, path, protocol):
                 read[message.partition()] = message.offset() + 1
             else:
                 end_if_refused(message.error())
+                print(f"poll: {message.error()}", file=sys.stderr, flush=True)
 
     member.subscribe([topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
     offsets = Offsets(settings, topic, ledger)
