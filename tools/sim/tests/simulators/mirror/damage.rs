@@ -89,9 +89,11 @@ fn run(number: usize, cell: Cell) {
         target.restart(broker);
         target.pass(SECOND);
     }
-    pair.assert_equal();
+    assert_eq!(batches(source, 10), batches(target, 10));
     pair.send::<()>(MirrorAction::Resume);
     write(50..60);
+    // A leader that has lost `log-start` learns it again from the source.
+    pair.assert_equal();
     target.restart_if_failed(broker);
     target.until("all replicas are in sync", || {
         target
