@@ -163,6 +163,10 @@ async fn portion(
         return Ok(diverging);
     }
     check_offset(partition, offset, partition.log().accepted_end()).map_err(|it| it.code)?;
+    // Otherwise a consumer that reads to the end would stop before committed records.
+    if partition.last_high_watermark() <= offset && partition.promised_end().is_none() {
+        return Ok(Portion::OffsetsUnknown);
+    }
     if is_ahead {
         return Ok(Portion::Nothing);
     }
@@ -170,12 +174,6 @@ async fn portion(
         && let Some(nearer) = nearer(shard, partition, location, offset)
     {
         return Ok(Portion::Nearer(nearer));
-    }
-    // Otherwise a consumer that reads to the end would take the partition for empty.
-    if partition.last_high_watermark() <= partition.log_start()
-        && partition.promised_end().is_none()
-    {
-        return Ok(Portion::OffsetsUnknown);
     }
     let offset = match wanted.resume_at {
         // The next request reports the loss or waits for the store.

@@ -109,8 +109,8 @@ impl Partition {
         self.role.high_watermark.get()
     }
 
-    /// Returns the high watermark, or `None` while a new leader does not know how far its
-    /// predecessors committed. Clients then get `OFFSET_NOT_AVAILABLE`.
+    /// Returns the high watermark, or `None` while a new leader or a restarted replica does not
+    /// know how far earlier leaders committed. Clients then get `OFFSET_NOT_AVAILABLE`.
     pub fn visible_end(&self) -> Option<Offset> {
         if let Some(source) = &self.source {
             return source.end();
@@ -119,6 +119,8 @@ impl Partition {
         let replica = self.role.replica.borrow();
         match replica.as_ref().and_then(Replica::as_leader) {
             Some(leader) => leader.visible_end(),
+            // A restarted replica begins with the lowest possible high watermark.
+            None if self.awaits_comparison() => None,
             None => Some(self.role.high_watermark.get()),
         }
     }

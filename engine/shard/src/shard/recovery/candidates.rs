@@ -308,6 +308,10 @@ fn decide(
         millrace_log::error!("{message}");
         this.losses.borrow_mut().push((log, message));
     }
+    // The start of an ineligible replica may belong to offsets that an unclean election reused.
+    for rival in rivals.iter().filter(|it| it.is_witness()) {
+        rival.share_log_starts(shard, own);
+    }
     this.unverified.borrow_mut().remove(&log);
     shard.partition_changed(log);
 }

@@ -112,6 +112,20 @@ impl Rival {
             .all(|(own, other)| self.view(other).contains(own.position))
     }
 
+    /// Advances the candidate's log start offsets to this replica's, because an older or damaged
+    /// disk may have lost a deletion. A tiered log learns its start from the bucket instead.
+    pub(super) fn share_log_starts(&self, shard: &Shard, own: &[OwnLog]) {
+        for (own, other) in own.iter().zip(&self.logs) {
+            if let Some(partition) = shard.open_partition(own.id)
+                && (own.position.log_start.plus(1)..=own.position.end).contains(&other.start)
+                && !partition.log().settings().tiers()
+                && !partition.has_remote_tier()
+            {
+                partition.move_start(other.start);
+            }
+        }
+    }
+
     fn is_sound(&self) -> bool {
         !self.logs.iter().any(|it| it.is_faulty)
     }

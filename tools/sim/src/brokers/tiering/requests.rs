@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use millrace_kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-    EndTxnRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
-    IncrementalAlterableConfig, InitProducerIdRequest, PartitionData, PartitionProduceData,
-    ProduceRequest, Request, Response, TopicProduceData,
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, EndTxnRequest,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    InitProducerIdRequest, PartitionData, PartitionProduceData, ProduceRequest, Request, Response,
+    TopicProduceData,
 };
 use millrace_model::{
     BatchBuilder, BatchSpec, BrokerId, ErrorCode, Header, ProducerEpoch, ProducerId, ProducerStamp,
@@ -73,6 +74,25 @@ impl Script {
             Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
             other => panic!("the settings were rejected: {other:?}"),
         }
+    }
+
+    /// Asks a broker to delete the records below `offset`.
+    #[must_use]
+    pub fn delete_records(&self, broker: u32, offset: u64) -> ErrorCode {
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: TOPIC.into(),
+                partitions: vec![DeleteRecordsPartition {
+                    partition_index: 0,
+                    offset: offset.cast_signed(),
+                }],
+            }],
+            timeout_ms: 2_000,
+        };
+        let Response::DeleteRecords(response) = self.call(broker, 2, request) else {
+            panic!("expected a DeleteRecords response");
+        };
+        ErrorCode::from_i16(response.topics[0].partitions[0].error_code)
     }
 
     /// Starts a reassignment of the partition.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use millrace_engine::planted as engine;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_runtime::simulated::ProcessId;
 use millrace_storage::disk::Disk;
 use millrace_storage::planted as storage;
@@ -61,6 +61,39 @@ fn a_rolled_back_leader_waits_for_a_second_replica() {
                 cluster.check();
             },
         );
+    }
+}
+
+#[test]
+fn a_leader_that_waits_to_compare_its_log_reports_no_end() {
+    let cluster = stopped(Topic::Plain, "2");
+    // Only broker 2 is eligible.
+    [1, 3].iter().for_each(|it| cluster.script.restart(*it));
+    cluster.script.until("broker 3 is elected", || {
+        let view = cluster.script.view(3);
+        view.is_some_and(|it| it.state.leader == Some(BrokerId(3)) && it.durable_end.is_some())
+    });
+    for from in [0, 10, cluster.end] {
+        let data = cluster.script.fetch(3, from);
+        assert_eq!((data.error_code, data.high_watermark), (0, -1));
+    }
+}
+
+#[test]
+fn a_rolled_back_leader_serves_no_deleted_record() {
+    for damage in [Damage::Missing, Damage::Older] {
+        let mut cluster = Cluster::start(1, Topic::Plain, "2");
+        cluster.script.reassign(&[3, 2, 1]);
+        let leader = cluster.script.metadata().state.leader.unwrap();
+        assert_eq!(cluster.script.delete_records(leader.0, 15), ErrorCode::None);
+        cluster.script.pass(Duration::from_secs(1));
+        REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
+        assert!(cluster.damage(3, Target::LogStart, damage));
+        cluster.values.drain(..20);
+        cluster.check();
+        for broker in REPLICAS {
+            assert_eq!(cluster.script.tiers(broker).log_start.0, 15, "{damage:?}");
+        }
     }
 }
 

@@ -89,10 +89,9 @@ fn run(number: usize, cell: Cell) {
         target.restart(broker);
         target.pass(SECOND);
     }
-    assert_eq!(batches(source, 10), batches(target, 10));
+    pair.assert_equal();
     pair.send::<()>(MirrorAction::Resume);
     write(50..60);
-    // A leader that has lost `log-start` learns it again from the source.
     pair.assert_equal();
     target.restart_if_failed(broker);
     target.until("all replicas are in sync", || {
@@ -111,6 +110,9 @@ fn run(number: usize, cell: Cell) {
 #[test]
 fn damage_to_one_replica_costs_no_record() {
     let step = std::env::var("MILLRACE_DAMAGE_STEP").map_or(SAMPLE_STEP, |it| it.parse().unwrap());
+    if std::env::var_os("RUST_LOG").is_some() {
+        tracing_subscriber::fmt::init();
+    }
     let chosen = cells().into_iter().enumerate().step_by(step);
     let failed = chosen.filter(|&(number, cell)| {
         let thread = std::thread::Builder::new().name(format!("{number}: {cell:?}"));

@@ -12,10 +12,9 @@ use millrace_console::mirror::{
     Verification,
 };
 use millrace_kafka::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, FetchPartition, FetchRequest,
-    FetchTopic, FindCoordinatorRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic, OffsetFetchRequest, PartitionData, PartitionProduceData,
-    ProduceRequest, Response, TopicProduceData,
+    FetchPartition, FetchRequest, FetchTopic, FindCoordinatorRequest, OffsetCommitRequest,
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetFetchRequest, PartitionData,
+    PartitionProduceData, ProduceRequest, Response, TopicProduceData,
 };
 use millrace_model::{BatchBuilder, BatchHeader, BatchSpec, ErrorCode, ProducerStamp, Timestamp};
 use millrace_sim::brokers::tiering::Script;
@@ -173,7 +172,7 @@ fn bounds(cluster: &Script) -> (u64, u64) {
     let mut data = PartitionData::default();
     cluster.until("the end is readable", || {
         data = fetch(cluster, end());
-        data.error_code == 0
+        data.error_code == 0 && data.high_watermark >= 0
     });
     (data.log_start_offset as u64, data.high_watermark as u64)
 }
@@ -233,20 +232,7 @@ fn produce(
 }
 
 fn delete_records(cluster: &Script, offset: u64) -> ErrorCode {
-    let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: Script::TOPIC.into(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: 0,
-                offset: offset.cast_signed(),
-            }],
-        }],
-        timeout_ms: 2_000,
-    };
-    let Response::DeleteRecords(response) = cluster.call(leader(cluster), 2, request) else {
-        unreachable!();
-    };
-    ErrorCode::from_i16(response.topics[0].partitions[0].error_code)
+    cluster.delete_records(leader(cluster), offset)
 }
 
 /// Sends a request to the group's coordinator, until `result` accepts the response.
