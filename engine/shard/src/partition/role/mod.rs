@@ -71,6 +71,8 @@ pub(super) struct RoleState {
     deferred_markers: Cell<Option<LeaderEpoch>>,
     /// The offset of a postponed reset that would remove committed records which the leader lacks.
     doubted_reset: Cell<Option<Offset>>,
+    /// How often the pending truncation has been postponed.
+    postponements: Cell<u32>,
     /// Whether a leader has verified this log since it was opened.
     has_followed: Cell<bool>,
     /// As a follower: the frames that belong to the current input, and their permits.
@@ -106,6 +108,7 @@ impl RoleState {
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
             doubted_reset: Cell::new(None),
+            postponements: Cell::new(0),
             has_followed: Cell::new(false),
             incoming: RefCell::default(),
             snapshot: Cell::default(),

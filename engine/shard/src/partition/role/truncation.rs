@@ -15,6 +15,9 @@ use crate::partition::replicas::Snapshot;
 /// Retry interval for a truncation that could not start because the disk is full.
 const CUT_AGAIN: Duration = Duration::from_millis(500);
 
+/// A leader change postpones a truncation only a few times.
+const WARN_AFTER_POSTPONEMENTS: u32 = 10;
+
 /// The part of a log to remove.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cut {
@@ -156,6 +159,13 @@ impl Partition {
             match (done, cut) {
                 (Ok(true), _) => break,
                 (Ok(false), _) => {
+                    self.role.postponements.update(|it| it.saturating_add(1));
+                    if self.role.postponements.get() == WARN_AFTER_POSTPONEMENTS {
+                        millrace_log::warn!(
+                            partition = self.name(),
+                            "the replica stays out of sync until its leader responds to a comparison of their logs"
+                        );
+                    }
                     sleep(CUT_AGAIN).await;
                     return self.end_cut(Input::Cut(self.ends()));
                 }
@@ -200,6 +210,7 @@ impl Partition {
         };
         millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
         self.role.doubted_reset.set(None);
+        self.role.postponements.set(0);
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
