@@ -104,6 +104,8 @@ async fn a_broker_that_loses_data_is_found_out() {
     let failed = CrashTest::new(options).run(|_| {}).await.unwrap_err();
     let found_out = [
         "is lost",
+        // The broker notices the loss if it has stored a high watermark.
+        "are lost because",
         "and again at",
         "but is at",
         "OUT_OF_ORDER_SEQUENCE_NUMBER",
