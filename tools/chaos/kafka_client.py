@@ -215,6 +215,10 @@ def consume(bootstrap, topic, group, path, protocol):
             else:
                 end_if_refused(message.error())
                 print(f"poll: {message.error()}", file=sys.stderr, flush=True)
+                # librdkafka does not ask again, and would never read these partitions (its issue 5586).
+                if "Failed to fetch committed offset" in message.error().str() and not stop.is_set():
+                    member.unsubscribe()
+                    member.subscribe([topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
 
     member.subscribe([topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
     offsets = Offsets(settings, topic, ledger)
