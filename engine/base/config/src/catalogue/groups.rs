@@ -23,7 +23,9 @@ pub(super) const FAMILIES: &[Family] = &[
     },
     Family {
         help: "Time for which changes are collected before a new partition assignment is computed.",
-        without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
+        without_effect: Some(
+            "only groups of 32 or more members collect changes, for up to a second",
+        ),
         rows: &[int("consumer.assignment.interval.ms")
             .is("1000")
             .from(0)

@@ -20,6 +20,8 @@ pub struct ConsumerGroup {
     pub(super) epoch: i32,
     pub(super) metadata_hash: i64,
     pub(super) target_epoch: i32,
+    /// Until this time, the target assignment may stay behind the group epoch.
+    pub(super) next_assignment_at: Timestamp,
     pub(super) members: BTreeMap<String, Member>,
     pub(super) targets: BTreeMap<String, Partitions>,
     pub(super) regexes: BTreeMap<String, RegexValue>,

@@ -179,7 +179,7 @@ impl ConsumerGroup {
         if self.apply_rights(&id, rights, moment.topics) && self.epoch <= self.target_epoch {
             self.raise_epoch(moment.topics, records);
         }
-        self.retarget(moment, records);
+        self.retarget(moment, &id, records);
         self.reconcile_member(moment, &id, owned.as_ref(), records);
         self.renew_session(moment, &id);
     }

@@ -4,11 +4,30 @@ use super::assignor::{MemberSpec, Spec, assign};
 use super::{ConsumerGroup, Member, Moment};
 use crate::{AssignorName, GroupRecord, GroupSettings, TopicsImage};
 
+/// From this many members on, a group collects changes between two assignments. Otherwise a group
+/// that starts would assign all its partitions once for each member.
+const LARGE_GROUP: usize = 32;
+
+/// The time between two assignments of a large group, for each member and at most.
+const INTERVAL_PER_MEMBER_MS: usize = 4;
+const MAX_INTERVAL_MS: usize = 1_000;
+
 impl ConsumerGroup {
-    /// Computes the target assignment if it is behind the group epoch.
-    pub(super) fn retarget(&mut self, moment: &Moment<'_>, records: &mut Vec<GroupRecord>) {
-        if self.epoch <= self.target_epoch {
+    /// Computes the target assignment if it is behind the group epoch, at the request of `member`.
+    pub(super) fn retarget(
+        &mut self,
+        moment: &Moment<'_>,
+        member: &str,
+        records: &mut Vec<GroupRecord>,
+    ) {
+        // A classic member would have to join again to learn of a later assignment.
+        let can_wait = !self.members[member].is_classic();
+        if self.epoch <= self.target_epoch || can_wait && moment.now < self.next_assignment_at {
             return;
+        }
+        if self.members.len() >= LARGE_GROUP {
+            let interval = MAX_INTERVAL_MS.min(self.members.len() * INTERVAL_PER_MEMBER_MS);
+            self.next_assignment_at = moment.after(interval as i64);
         }
         let spec = self.spec(moment.topics);
         for (member, target) in assign(self.assignor(moment.settings), &spec) {
