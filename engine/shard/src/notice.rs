@@ -6,19 +6,20 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use slab::Slab;
+
 /// Wakes all waiting tasks on each notification.
 #[derive(Debug, Default)]
 pub struct Notice {
     generation: Cell<u64>,
-    /// The waiters' slots. Free slots are `None` and are reused.
-    waiters: RefCell<Vec<Option<Waker>>>,
+    waiters: RefCell<Slab<Waker>>,
 }
 
 impl Notice {
     /// Wakes all current waiters.
     pub fn notify(&self) {
         self.notify_without_waking();
-        for waiter in self.waiters.borrow().iter().flatten() {
+        for (_, waiter) in self.waiters.borrow().iter() {
             waiter.wake_by_ref();
         }
     }
@@ -39,16 +40,10 @@ impl Notice {
 
     fn park(&self, slot: Option<usize>, waker: &Waker) -> usize {
         let mut waiters = self.waiters.borrow_mut();
-        let slot = slot
-            .or_else(|| waiters.iter().position(Option::is_none))
-            .unwrap_or_else(|| {
-                waiters.push(None);
-                waiters.len() - 1
-            });
-        match &mut waiters[slot] {
-            Some(present) => present.clone_from(waker),
-            free => *free = Some(waker.clone()),
-        }
+        let Some(slot) = slot else {
+            return waiters.insert(waker.clone());
+        };
+        waiters[slot].clone_from(waker);
         slot
     }
 }
@@ -75,7 +70,7 @@ impl Future for Notified<'_> {
 impl Drop for Notified<'_> {
     fn drop(&mut self) {
         if let Some(slot) = self.slot {
-            self.notice.waiters.borrow_mut()[slot] = None;
+            self.notice.waiters.borrow_mut().remove(slot);
         }
     }
 }
