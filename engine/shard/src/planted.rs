@@ -42,4 +42,8 @@ millrace_model::planted_faults! {
     DamageNotRebuilt,
     /// A log is removed because the metadata does not list it.
     UnknownLogsRemoved,
+    /// A Fetch reads further partitions after its response is full.
+    FetchReadsPastBudget,
+    /// Each shard reads a whole response for a Fetch.
+    FetchBudgetPerShard,
 }

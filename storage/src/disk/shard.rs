@@ -17,7 +17,7 @@ mod either {
     use std::rc::Rc;
     use std::time::{Duration, Instant};
 
-    use millrace_runtime::simulated::counts::{Cost, count, uncounted};
+    use millrace_runtime::simulated::counts::{Cost, count, count_many, uncounted};
     use millrace_runtime::{random, sleep};
 
     use crate::disk::files::{FileDisk, OpenFile};
@@ -243,6 +243,7 @@ mod either {
         }
 
         async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
+            count(Cost::DeviceSync);
             on!(self, disk => disk.sync_dir(path).await)
         }
 
@@ -260,10 +261,13 @@ mod either {
                 Self::File(file) => file.read_at(pos, len).await,
                 Self::Memory(file, pace) => {
                     pace.read_bytes.update(|it| it + len as u64);
+                    count(Cost::DeviceRead);
+                    count_many(Cost::ReadByte, len);
                     if pace.delays_reads.get() {
                         Box::pin(pace.pass(0)).await?;
                     }
-                    file.read_at(pos, len).await
+                    let mut reading = pin!(file.read_at(pos, len));
+                    poll_fn(|cx| uncounted(|| reading.as_mut().poll(cx))).await
                 }
             }
         }
@@ -273,6 +277,7 @@ mod either {
                 Self::File(file) => file.write_at(page, pos).await,
                 Self::Memory(file, pace) => {
                     count(Cost::DeviceWrite);
+                    count_many(Cost::WrittenByte, page.as_ref().len());
                     pace.count_write(page);
                     let mut writing = pin!(async {
                         pace.pass(page.as_ref().len()).await?;
@@ -301,6 +306,7 @@ mod either {
             match self {
                 Self::File(file) => file.sync().await,
                 Self::Memory(file, pace) => {
+                    count(Cost::DeviceSync);
                     pace.pass(0).await?;
                     file.sync().await
                 }

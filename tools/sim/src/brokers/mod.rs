@@ -79,6 +79,7 @@ mod setting;
 mod silence;
 mod stalls;
 mod steady_transactions;
+pub mod sweep;
 pub mod tiering;
 mod total;
 mod transactions;

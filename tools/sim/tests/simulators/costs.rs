@@ -1,16 +1,18 @@
 //! Compares the brokers' work per batch with the ceilings in `costs.txt`. `MILLRACE_BLESS=1`
 //! rewrites that file.
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::fmt::Write as _;
 use std::fs;
 
-use millrace_runtime::simulated::counts::{Cost, count};
+use millrace_runtime::simulated::counts::Cost;
 use millrace_sim::brokers::costs::Exchange::{self, Fetch, Produce};
 use millrace_sim::brokers::costs::FetchMode::{Full, Session};
 use millrace_sim::brokers::costs::Scenario;
 
 const GOLDEN: &str = "tests/simulators/costs.txt";
+
+/// The costs up to device writes. The sweep checks the others.
+const COSTS: &[Cost] = Cost::ALL.split_at(Cost::DeviceWrite as usize + 1).0;
 
 /// Brokers, shards of each, partitions and requests.
 const SCENARIOS: [(u8, u8, i32, Exchange); 13] = [
@@ -29,41 +31,10 @@ const SCENARIOS: [(u8, u8, i32, Exchange); 13] = [
     (1, 32, 1000, Fetch(Full)),
 ];
 
-struct Reporting;
-
-#[global_allocator]
-static ALLOCATOR: Reporting = Reporting;
-
-// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
-unsafe impl GlobalAlloc for Reporting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(Cost::Allocation);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(Cost::Allocation);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
-        unsafe { System.alloc_zeroed(layout) }
-    }
-
-    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(Cost::Allocation);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
-        unsafe { System.realloc(pointer, layout, size) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
 #[test]
 fn the_work_per_batch_is_within_its_ceilings() {
     let mut table = format!("brokers shards partitions {:14}", "requests");
-    for cost in Cost::ALL {
+    for cost in COSTS {
         write!(table, " {:>7}", format!("{cost:?}")).unwrap();
     }
     for (brokers, shards, partitions, exchange) in SCENARIOS {
@@ -80,7 +51,7 @@ fn the_work_per_batch_is_within_its_ceilings() {
             "\n{brokers:7} {shards:6} {partitions:10} {requests:14}"
         )
         .unwrap();
-        for (cost, count) in Cost::ALL.into_iter().zip(counts) {
+        for (cost, count) in COSTS.iter().zip(counts) {
             let width = format!("{cost:?}").len().max(7);
             write!(table, " {:width$.1}", count as f64 / batches as f64).unwrap();
         }

@@ -21,11 +21,23 @@ pub enum Cost {
     Send,
     /// A write to a file.
     DeviceWrite,
+    /// A read from a file.
+    DeviceRead,
+    /// A flush of a file or directory.
+    DeviceSync,
+    /// A byte written to a file.
+    WrittenByte,
+    /// A byte read from a file.
+    ReadByte,
+    /// A byte written to a connection or stream.
+    SentByte,
+    /// A copied byte, if the program reports it to [`count_many`].
+    CopiedByte,
 }
 
 impl Cost {
     /// All kinds, in the order of [`Counts`].
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 13] = [
         Self::Allocation,
         Self::ClockRead,
         Self::Task,
@@ -33,6 +45,12 @@ impl Cost {
         Self::CrossShardWake,
         Self::Send,
         Self::DeviceWrite,
+        Self::DeviceRead,
+        Self::DeviceSync,
+        Self::WrittenByte,
+        Self::ReadByte,
+        Self::SentByte,
+        Self::CopiedByte,
     ];
 }
 
@@ -43,28 +61,31 @@ pub type Counts = [u64; Cost::ALL.len()];
 thread_local! {
     static BELOW: Cell<u32> = const { Cell::new(0) };
     static RUNNING: Cell<Option<SiteId>> = const { Cell::new(None) };
-    static COUNTS: Cell<Counts> = const { Cell::new([0; Cost::ALL.len()]) };
+    static COUNTS: [Cell<u64>; Cost::ALL.len()] = const { [const { Cell::new(0) }; _] };
 }
 
 /// Starts counting from zero, for the processes with IDs below `end`.
 pub fn start(end: ProcessId) {
+    let _ = stop();
     BELOW.set(end.0);
-    COUNTS.take();
 }
 
 /// Stops counting and returns the counts.
 #[must_use]
 pub fn stop() -> Counts {
     BELOW.set(0);
-    COUNTS.take()
+    COUNTS.with(|counts| counts.each_ref().map(Cell::take))
 }
 
 /// Counts one unit of work if the caller is a task of a selected process.
 pub fn count(cost: Cost) {
+    count_many(cost, 1);
+}
+
+/// Like [`count`], for several units.
+pub fn count_many(cost: Cost, units: usize) {
     if RUNNING.get().is_some() {
-        let mut counts = COUNTS.get();
-        counts[cost as usize] += 1;
-        COUNTS.set(counts);
+        COUNTS.with(|counts| counts[cost as usize].update(|it| it + units as u64));
     }
 }
 

@@ -20,10 +20,11 @@ use millrace_runtime::{Sleep, sleep};
 use millrace_shard::budget::Permit;
 use millrace_shard::faults;
 use millrace_shard::metrics::Counter;
+use millrace_shard::planted::{Planted, is_planted};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::Port;
 
-use super::grants::{Candidate, Space, divide};
+use super::grants::{Candidate, Grant, Space, divide};
 use super::read::{
     Answer, ConsumerView, Delivery, Limit, PartitionRead, ReadMode, ReadOptions, Waiter, read_all,
     read_on,
@@ -368,7 +369,7 @@ impl<'a> FetchState<'a> {
                 let in_memory = candidates.iter().take_while(|it| !it.backlog.needs_device);
                 candidates.truncate(in_memory.count());
             }
-            let grants = divide(space, &candidates);
+            let grants = self.grants(space, candidates);
             if grants.is_empty() {
                 return;
             }
@@ -384,6 +385,21 @@ impl<'a> FetchState<'a> {
             }
             self.read(round, ReadMode::Granted).await;
         }
+    }
+
+    fn grants(&self, space: Space, mut candidates: Vec<Candidate>) -> Vec<Grant> {
+        let divide = |candidates: &[Candidate]| divide(space, candidates);
+        if is_planted(Planted::FetchReadsPastBudget) {
+            return candidates.chunks(1).flat_map(divide).collect();
+        }
+        if is_planted(Planted::FetchBudgetPerShard) {
+            let log = |it: &Candidate| self.subscription.slot(it.at).log;
+            let owner = |it: &Candidate| log(it).map(|log| self.shard.owner(log));
+            candidates.sort_by_key(owner);
+            let by_owner = candidates.chunk_by(|a, b| owner(a) == owner(b));
+            return by_owner.flat_map(divide).collect();
+        }
+        divide(&candidates)
     }
 
     /// Returns the partitions that may get some of the space, in serving order.

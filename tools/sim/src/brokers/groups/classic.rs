@@ -15,8 +15,8 @@ use millrace_runtime::random;
 use super::{HeartbeatOutcome, Member, REBALANCE_MS, SESSION_MS};
 use crate::brokers::client::{Link, pause};
 
-const JOIN_GROUP: i16 = 7;
-const SYNC_GROUP: i16 = 5;
+pub(in crate::brokers) const JOIN_GROUP: i16 = 7;
+pub(in crate::brokers) const SYNC_GROUP: i16 = 5;
 const HEARTBEAT: i16 = 4;
 
 /// The name of the assignor.
@@ -194,7 +194,7 @@ impl Classic {
 }
 
 /// Encodes a subscription to a topic in Kafka's consumer protocol.
-fn subscription(topic: &str) -> Bytes {
+pub(in crate::brokers) fn subscription(topic: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
     bytes.put_i32(1);
@@ -204,7 +204,7 @@ fn subscription(topic: &str) -> Bytes {
 }
 
 /// Encodes an assignment in Kafka's consumer protocol.
-fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
+pub(in crate::brokers) fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
     bytes.put_i32(1);

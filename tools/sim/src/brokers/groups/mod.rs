@@ -2,7 +2,7 @@
 //! and disappear without leaving. No two members may own the same partition, and a committed offset
 //! must persist until a later commit.
 
-mod classic;
+pub(super) mod classic;
 mod managed;
 mod offsets;
 

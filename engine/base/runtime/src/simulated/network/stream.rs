@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use super::connection::{Connection, Lost};
-use crate::simulated::counts::{Cost, count, uncounted};
+use crate::simulated::counts::{Cost, count, count_many, uncounted};
 
 /// Maximum bytes sent but not yet read.
 const WINDOW: usize = 1 << 20;
@@ -168,7 +168,7 @@ impl Outgoing {
     /// The stream is stopped or closed, or the connection is lost.
     pub fn try_write(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {
         count(Cost::Send);
-        uncounted(|| self.send_bytes(bytes))
+        uncounted(|| self.send_bytes(bytes)).inspect(|len| count_many(Cost::SentByte, *len))
     }
 
     fn send_bytes(&self, bytes: &[u8]) -> Result<usize, WriteEnd> {

@@ -1,0 +1,152 @@
+//! No cost of an operation may grow faster than its work.
+//!
+//! `MILLRACE_SWEEP=10000` runs all sizes, with up to that many partitions, and
+//! `--nocapture` prints the counts.
+
+use std::time::Instant;
+
+use millrace_engine::planted::{Planted, plant};
+use millrace_runtime::simulated::counts::Cost;
+use millrace_sim::brokers::sweep::{Operation, Shape};
+
+use Dimension::{Clients, Members, Partitions, RecordLen, Shards};
+
+/// The size of the dimensions that are not being varied.
+const BASE: Shape = Shape {
+    partitions: 16,
+    shards: 2,
+    clients: 1,
+    record_len: 4_000,
+};
+
+/// The factor by which a cost per unit of work may rise from one size to the next.
+const MAX_GROWTH: f64 = 2.0;
+
+/// Each operation may also rise by the slack of this many units, which matters only at small sizes.
+const FIXED_UNITS: f64 = 64.0;
+
+#[derive(Clone, Copy, Debug)]
+enum Dimension {
+    Partitions,
+    Shards,
+    Clients,
+    /// Clients with two partitions each.
+    Members,
+    RecordLen,
+}
+
+impl Dimension {
+    fn sizes(self) -> Vec<usize> {
+        let (sample, all): (_, &[_]) = match self {
+            Partitions => ([10, 60], &[1, 10, 100, 1_000, 10_000]),
+            Shards => ([2, 8], &[1, 4, 16, 64]),
+            Clients => ([4, 32], &[1, 10, 100, 1_000]),
+            Members => ([20, 200], &[1, 10, 100, 1_000]),
+            RecordLen => ([10_000, 100_000], &[100, 10_000, 100_000, 1_000_000]),
+        };
+        let Ok(limit) = std::env::var("MILLRACE_SWEEP") else {
+            return sample.into();
+        };
+        let limit = limit.parse().expect("MILLRACE_SWEEP is a number");
+        let is_included = |size: &usize| !matches!(self, Partitions) || *size <= limit;
+        all.iter().copied().filter(is_included).collect()
+    }
+
+    fn shape(self, size: usize) -> Shape {
+        let mut shape = BASE;
+        match self {
+            Partitions => shape.partitions = size,
+            Shards => (shape.shards, shape.partitions) = (size, 4 * self.sizes().last().unwrap()),
+            Clients => shape.clients = size,
+            Members => (shape.clients, shape.partitions) = (size, 2 * size),
+            RecordLen => (shape.record_len, shape.partitions) = (size, 8),
+        }
+        shape
+    }
+}
+
+/// A rise per unit of work that is too small to be a cliff: two events, or reading it once.
+fn slack(operation: Operation, cost: Cost) -> f64 {
+    match (operation, cost) {
+        // Both followers read from the disk once a burst exceeds the leader's tail.
+        (Operation::Produce, Cost::ReadByte) => 10_000.0,
+        // Recovery may read 256 KiB of each replica.
+        (Operation::Restart, Cost::ReadByte) => 3.0 * 262_144.0,
+        // Each of up to 64 shards reads the high watermarks that the others have stored.
+        (Operation::Restart, Cost::DeviceRead) => 16.0,
+        (_, Cost::WrittenByte | Cost::ReadByte | Cost::SentByte | Cost::CopiedByte) => 5_000.0,
+        _ => 2.0,
+    }
+}
+
+/// Describes each cost that grows faster than the work from one shape to the next.
+fn cliffs(operation: Operation, shapes: impl IntoIterator<Item = Shape>) -> Vec<String> {
+    let (mut found, mut before) = (Vec::new(), [f64::INFINITY; Cost::ALL.len()]);
+    for shape in shapes {
+        let started_at = Instant::now();
+        let measured = operation.measure(shape);
+        let units = measured.units as f64;
+        let costs = measured.counts.map(|it| it as f64 / units);
+        let (duration, real) = (measured.duration, started_at.elapsed());
+        eprintln!("{operation:?} {shape:?} {duration:.1?} (real {real:.1?})\n  {costs:8.1?}");
+        for ((cost, now), before) in Cost::ALL.into_iter().zip(costs).zip(before) {
+            if now > MAX_GROWTH * before + slack(operation, cost) * (1.0 + FIXED_UNITS / units) {
+                found.push(format!("{cost:?}: {before:.1} to {now:.1} at {shape:?}"));
+            }
+        }
+        before = costs;
+    }
+    found
+}
+
+fn sweep(operation: Operation, dimensions: &[Dimension]) {
+    eprintln!("per unit of work: {:?}", Cost::ALL);
+    let along = |it: &Dimension| cliffs(operation, it.sizes().iter().map(|size| it.shape(*size)));
+    let found = Vec::from_iter(dimensions.iter().flat_map(along));
+    assert!(found.is_empty(), "{operation:?} has cliffs: {found:#?}");
+}
+
+macro_rules! sweeps {
+    ($($test:ident: $operation:ident $dimensions:expr;)+) => {$(
+        #[test]
+        fn $test() {
+            sweep(Operation::$operation, &$dimensions);
+        }
+    )+};
+}
+
+sweeps! {
+    produce: Produce [Partitions, Shards, Clients, RecordLen];
+    tail_read: TailRead [Partitions, Shards, Clients, RecordLen];
+    backlog_read: BacklogRead [Partitions, Shards, Clients, RecordLen];
+    catch_up: CatchUp [Partitions, Shards, RecordLen];
+    reassignment: Reassign [Partitions, Shards, RecordLen];
+    restart: Restart [Partitions, Shards];
+    compaction: Compact [Partitions, Shards, RecordLen];
+    lookup_by_time: LookupByTime [Partitions, Shards];
+    offset_commit: CommitOffsets [Partitions, Shards, Clients];
+    rebalance: Rebalance [Partitions, Shards, Members];
+    classic_rebalance: ClassicRebalance [Partitions, Shards, Members];
+    topic_creation: CreateTopic [Partitions, Shards];
+    topic_deletion: DeleteTopic [Partitions, Shards];
+}
+
+#[test]
+fn both_causes_of_the_backlog_cliff_are_found() {
+    let shape = |(partitions, shards)| Shape {
+        partitions,
+        shards,
+        record_len: 16_000,
+        ..BASE
+    };
+    for (fault, sizes) in [
+        (Planted::FetchReadsPastBudget, [(10, 2), (100, 2)]),
+        (Planted::FetchBudgetPerShard, [(200, 1), (200, 8)]),
+    ] {
+        for fault in [None, Some(fault)] {
+            plant(fault);
+            let found = cliffs(Operation::BacklogRead, sizes.map(shape));
+            assert_eq!(found.is_empty(), fault.is_none(), "{fault:?}: {found:#?}");
+        }
+    }
+}
