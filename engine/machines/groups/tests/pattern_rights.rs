@@ -216,3 +216,18 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
         }
     }
 }
+
+#[test]
+fn a_large_group_does_not_postpone_a_denial() {
+    let names = Vec::from_iter((0..40).map(|it| format!("m{it}")));
+    let members = Vec::from_iter(names.iter().map(|it| (it.as_str(), "ab")));
+    let mut scene = Scene::new("ab", &members);
+    names.iter().for_each(|it| scene.beat(it));
+    assert!(scene.group.target("m39").is_none(), "joins are collected");
+    assert!(!scene.members["m0"].1.is_empty());
+    scene.allow("m0", "");
+    scene.beat("m0");
+    scene.beat("m0");
+    assert!(scene.members["m0"].1.is_empty());
+    assert!(scene.group.target("m39").is_some());
+}

@@ -176,10 +176,16 @@ impl ConsumerGroup {
             self.raise_epoch(moment.topics, records);
             self.denials.forget(&id);
         }
-        if self.apply_rights(&id, rights, moment.topics) && self.epoch <= self.target_epoch {
+        let has_new_rights = self.apply_rights(&id, rights, moment.topics);
+        if has_new_rights && self.epoch <= self.target_epoch {
             self.raise_epoch(moment.topics, records);
         }
-        self.retarget(moment, &id, records);
+        // The member's target may have topics that it must not get. A classic member would have to
+        // join again to learn of a later assignment.
+        let is_outdated = (resubscribes || has_new_rights) && self.targets.contains_key(&id);
+        if is_outdated || self.members[&id].is_classic() || moment.now >= self.next_assignment_at {
+            self.retarget(moment, records);
+        }
         self.reconcile_member(moment, &id, owned.as_ref(), records);
         self.renew_session(moment, &id);
     }

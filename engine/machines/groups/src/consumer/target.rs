@@ -13,16 +13,9 @@ const INTERVAL_PER_MEMBER_MS: usize = 4;
 const MAX_INTERVAL_MS: usize = 1_000;
 
 impl ConsumerGroup {
-    /// Computes the target assignment if it is behind the group epoch, at the request of `member`.
-    pub(super) fn retarget(
-        &mut self,
-        moment: &Moment<'_>,
-        member: &str,
-        records: &mut Vec<GroupRecord>,
-    ) {
-        // A classic member would have to join again to learn of a later assignment.
-        let can_wait = !self.members[member].is_classic();
-        if self.epoch <= self.target_epoch || can_wait && moment.now < self.next_assignment_at {
+    /// Computes the target assignment if it is behind the group epoch.
+    pub(super) fn retarget(&mut self, moment: &Moment<'_>, records: &mut Vec<GroupRecord>) {
+        if self.epoch <= self.target_epoch {
             return;
         }
         if self.members.len() >= LARGE_GROUP {
