@@ -164,7 +164,7 @@ async fn portion(
     }
     check_offset(partition, offset, partition.log().accepted_end()).map_err(|it| it.code)?;
     // Otherwise a consumer that reads to the end would stop before committed records.
-    if partition.last_high_watermark() <= offset && partition.promised_end().is_none() {
+    if end <= offset && partition.promised_end().is_none() {
         return Ok(Portion::OffsetsUnknown);
     }
     if is_ahead {

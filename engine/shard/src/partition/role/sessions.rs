@@ -39,7 +39,7 @@ impl Partition {
             false => self.log.compacted_end(),
         };
         self.input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
-        if self.restarts_after_tier(from, position) {
+        if self.needs_restart(from, position) {
             self.input(Input::Leader(LeaderInput::Restart(from, session)));
         }
         self.handle_input(Input::FromFollower { from, message });

@@ -37,13 +37,17 @@ impl Partition {
     }
 
     /// Returns whether a follower should restart its log: it is new and can skip segments that the
-    /// bucket has, or it has evicted records that the bucket no longer has.
-    pub(super) fn restarts_after_tier(&self, follower: BrokerId, position: Position) -> bool {
+    /// bucket has, or it lacks records that the bucket does not have.
+    pub(super) fn needs_restart(&self, follower: BrokerId, position: Position) -> bool {
         let tier = self.log.tier();
-        if tier.serial == 0 || self.role.complete.borrow().contains(&follower) {
+        if self.role.complete.borrow().contains(&follower) {
             return false;
         }
         match position.end {
+            // An empty log has no epoch that could show that an unclean election reused its offsets.
+            _ if tier.serial == 0 => {
+                position.last_epoch.is_none() && position.log_start > self.ends().local_start()
+            }
             Offset::ZERO => self.log.tiered_boundary().is_some(),
             _ => position.log_start > tier.end.max(self.log.local_start()),
         }

@@ -59,6 +59,18 @@ pub(super) enum Outcome {
     Unusable,
 }
 
+impl OwnLog {
+    /// Returns whether the other log's offsets mean the same records as in this one.
+    fn continues(&self, other: &LogDescription) -> bool {
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_end(other.end);
+        match other.last_epoch {
+            Some(last) => other.end <= self.position.end && epochs.latest() == Some(last),
+            None => other.end == self.position.end,
+        }
+    }
+}
+
 impl Rival {
     pub(super) fn new(
         broker: BrokerId,
@@ -118,6 +130,7 @@ impl Rival {
         for (own, other) in own.iter().zip(&self.logs) {
             if let Some(partition) = shard.open_partition(own.id)
                 && (own.position.log_start.plus(1)..=own.position.end).contains(&other.start)
+                && own.continues(other)
                 && !partition.log().settings().tiers()
                 && !partition.has_remote_tier()
             {

@@ -205,6 +205,26 @@ fn records_that_an_unclean_leader_lacks_are_set_aside() {
 }
 
 #[test]
+fn an_emptied_log_receives_the_offsets_that_an_unclean_leader_has_reused() {
+    let settings = [
+        ("remote.storage.enable", "false"),
+        ("unclean.leader.election.enable", "true"),
+    ];
+    let script = Script::start(1, &[2, 3], &settings);
+    script.produce(0..10);
+    script.stop(3);
+    script.produce(10..30);
+    assert_eq!(script.delete_records(2, 30), ErrorCode::None);
+    script.stop(2);
+    script.restart(3);
+    assert_eq!(script.produce(30..50), 10);
+    assert_eq!(script.produce(50..60), 30);
+    script.restart(2);
+    script.until_in_sync(&[2, 3]);
+    assert_eq!(script.read(2, 10..40), Vec::from_iter(30..60));
+}
+
+#[test]
 fn a_committed_log_that_diverges_from_its_start_is_set_aside() {
     let script = Script::start(1, &[2, 3], &[("remote.storage.enable", "false")]);
     script.until_in_sync(&[2, 3]);
