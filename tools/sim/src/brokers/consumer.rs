@@ -87,7 +87,8 @@ impl Consumer {
                 }
                 return pause().await;
             }
-            let reported = u64::try_from(data.high_watermark).unwrap_or(0);
+            // A new leader reports -1 instead of an end that may be too low.
+            let reported = u64::try_from(data.high_watermark).unwrap_or(before);
             if reported < before {
                 self.setting.ledger.note(Err(Violation(format!(
                     "partition {}: the high watermark falls from {before} to {reported} in epoch {leader_epoch}",

@@ -68,8 +68,8 @@ impl Dimension {
 /// A rise per unit of work that is too small to be a cliff: two events, or reading it once.
 fn slack(operation: Operation, cost: Cost) -> f64 {
     match (operation, cost) {
-        // Both followers read from the disk once a burst exceeds the leader's tail.
-        (Operation::Produce, Cost::ReadByte) => 10_000.0,
+        // Beyond the leader's tail, a batch is read for both followers, or for a lost and a new stream.
+        (Operation::Produce | Operation::CatchUp, Cost::ReadByte) => 10_000.0,
         // Recovery may read 256 KiB of each replica.
         (Operation::Restart, Cost::ReadByte) => 3.0 * 262_144.0,
         // Each of up to 64 shards reads the high watermarks that the others have stored.
