@@ -64,10 +64,9 @@ impl OwnLog {
     fn continues(&self, other: &LogDescription) -> bool {
         let mut epochs = self.epochs.clone();
         epochs.truncate_end(other.end);
-        match other.last_epoch {
-            Some(last) => other.end <= self.position.end && epochs.latest() == Some(last),
-            None => other.end == self.position.end,
-        }
+        let is_prefix = other.end <= self.position.end && epochs.latest() == other.last_epoch;
+        // An empty log has no epoch that could prove it.
+        is_prefix && other.last_epoch.is_some()
     }
 }
 
