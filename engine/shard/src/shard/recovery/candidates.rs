@@ -67,6 +67,8 @@ struct Election {
     awaited: RefCell<Vec<BrokerId>>,
     /// Replicas whose further records turned out to be unusable.
     excluded: RefCell<Vec<BrokerId>>,
+    /// Whether the log start offsets of the other replicas have been adopted.
+    has_starts: Cell<bool>,
 }
 
 /// The states of the logs on other brokers. `None` comes from an earlier release.
@@ -116,6 +118,7 @@ impl Candidates {
                 started_at: Cell::new(None),
                 awaited: RefCell::default(),
                 excluded: RefCell::default(),
+                has_starts: Cell::new(false),
             };
             elected.insert(log, Rc::new(election));
             self.changed.notify();
@@ -287,18 +290,18 @@ fn decide(
     }
     if let Some(plan) = plan {
         election.awaited.take();
-        if this.catching_up.borrow().len() < MAX_CATCHING_UP {
-            this.catching_up.borrow_mut().insert(log);
-            let shard = Rc::clone(shard);
-            tasks::catch_up_detached(async move {
-                if catch_up::run(&shard, &plan, &state).await == catch_up::Outcome::Unusable {
-                    election.excluded.borrow_mut().push(plan.broker);
-                }
-                shard.candidates.catching_up.borrow_mut().remove(&log);
-                shard.candidates.changed.notify();
-            });
-        }
-        return;
+        return before_next_round(shard, log, async move |shard| {
+            if catch_up::run(shard, &plan, &state).await == catch_up::Outcome::Unusable {
+                election.excluded.borrow_mut().push(plan.broker);
+            }
+        });
+    }
+    let starts = Vec::from_iter(rivals.iter().flat_map(|it| it.later_starts(shard, own)));
+    if !starts.is_empty() && !election.has_starts.get() {
+        return before_next_round(shard, log, async move |shard| {
+            catch_up::advance_starts(shard, starts).await;
+            election.has_starts.set(true);
+        });
     }
     if lacks_witness {
         let partition = shard.replicas().name_of(log);
@@ -308,12 +311,24 @@ fn decide(
         millrace_log::error!("{message}");
         this.losses.borrow_mut().push((log, message));
     }
-    // The start of an ineligible replica may belong to offsets that an unclean election reused.
-    for rival in rivals.iter().filter(|it| it.is_witness()) {
-        rival.share_log_starts(shard, own);
-    }
     this.unverified.borrow_mut().remove(&log);
     shard.partition_changed(log);
+}
+
+/// Runs `step` before the partition is compared again, unless too many steps are running.
+fn before_next_round(shard: &Rc<Shard>, log: LogId, step: impl AsyncFnOnce(&Shard) + 'static) {
+    let mut catching_up = shard.candidates.catching_up.borrow_mut();
+    if catching_up.len() >= MAX_CATCHING_UP {
+        return;
+    }
+    catching_up.insert(log);
+    drop(catching_up);
+    let shard = Rc::clone(shard);
+    tasks::catch_up_detached(async move {
+        step(&shard).await;
+        shard.candidates.catching_up.borrow_mut().remove(&log);
+        shard.candidates.changed.notify();
+    });
 }
 
 /// Describes the records that a log lacks below its stored high watermark.

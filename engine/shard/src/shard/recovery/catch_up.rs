@@ -4,6 +4,7 @@
 //! all of them. A handover is faster if much is missing.
 
 use std::error::Error;
+use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, EpochStart, ErrorCode, LeaderEpoch, LeaderEpochs, LogId, Offset};
@@ -123,19 +124,21 @@ impl Rival {
             .all(|(own, other)| self.view(other).contains(own.position))
     }
 
-    /// Advances the candidate's log start offsets to this replica's, because an older or damaged
-    /// disk may have lost a deletion. A tiered log learns its start from the bucket instead.
-    pub(super) fn share_log_starts(&self, shard: &Shard, own: &[OwnLog]) {
-        for (own, other) in own.iter().zip(&self.logs) {
-            if let Some(partition) = shard.open_partition(own.id)
-                && (own.position.log_start.plus(1)..=own.position.end).contains(&other.start)
-                && own.continues(other)
-                && !partition.log().settings().tiers()
-                && !partition.has_remote_tier()
-            {
-                partition.move_start(other.start);
-            }
-        }
+    /// Returns the candidate's logs whose start offset is below this replica's, with that offset.
+    /// An older or damaged disk may have lost a deletion. A tiered log learns its start from the
+    /// bucket instead.
+    pub(super) fn later_starts(&self, shard: &Shard, own: &[OwnLog]) -> Vec<(LogId, Offset)> {
+        let is_local = |it: Rc<Partition>| !it.log().settings().tiers() && !it.has_remote_tier();
+        own.iter()
+            .zip(&self.logs)
+            .filter(|(own, other)| {
+                self.is_sound()
+                    && other.start > own.position.log_start
+                    && own.continues(other)
+                    && shard.open_partition(own.id).is_some_and(is_local)
+            })
+            .map(|(own, other)| (own.id, other.start))
+            .collect()
     }
 
     fn is_sound(&self) -> bool {
@@ -181,6 +184,18 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
         sleep(RETRY_PAUSE).await;
     }
     Outcome::CompareAgain
+}
+
+/// Advances the start offsets of a candidate's logs, so that it serves no deleted record.
+pub(super) async fn advance_starts(shard: &Shard, starts: Vec<(LogId, Offset)>) {
+    for (log, start) in starts {
+        if let Some(partition) = shard.open_partition(log)
+            && partition.set_log_start(start).await.is_err()
+        {
+            // A full disk must not keep the partition without a leader.
+            partition.move_start(start);
+        }
+    }
 }
 
 async fn append(

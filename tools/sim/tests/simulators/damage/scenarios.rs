@@ -81,8 +81,9 @@ fn a_leader_that_waits_to_compare_its_log_reports_no_end() {
 
 #[test]
 fn a_rolled_back_leader_serves_no_deleted_record() {
-    for damage in [Damage::Missing, Damage::Older] {
-        let mut cluster = Cluster::start(1, Topic::Plain, "2");
+    let damages = [Damage::Missing, Damage::Older];
+    for (damage, min_in_sync) in damages.into_iter().flat_map(|it| [(it, "1"), (it, "2")]) {
+        let mut cluster = Cluster::start(1, Topic::Plain, min_in_sync);
         cluster.script.reassign(&[3, 2, 1]);
         let leader = cluster.script.metadata().state.leader.unwrap();
         assert_eq!(cluster.script.delete_records(leader.0, 15), ErrorCode::None);

@@ -90,9 +90,9 @@ fn run(number: usize, cell: Cell) {
         target.pass(SECOND);
     }
     assert_eq!(batches(source, 10), batches(target, 10));
+    assert_eq!(bounds(source), bounds(target));
     pair.send::<()>(MirrorAction::Resume);
     write(50..60);
-    // A leader without `log-start` and without another eligible replica learns it from the source.
     pair.assert_equal();
     target.restart_if_failed(broker);
     target.until("all replicas are in sync", || {
