@@ -8,6 +8,7 @@
 //! | `source` | downloads a schema and its references |
 //! | `avro`, `protobuf` | the decoders |
 //! | `output` | JSON output of bounded size and depth |
+//! | `fuzz` | fuzz bodies for the decoders |
 //!
 //! Calls block on the network, so they must not run on a shard.
 //!
@@ -16,6 +17,7 @@
 
 mod avro;
 mod framing;
+pub mod fuzz;
 mod output;
 mod protobuf;
 mod registry;

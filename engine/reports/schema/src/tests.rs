@@ -8,36 +8,9 @@ use std::time::Instant;
 use prost_reflect::prost::encoding::encode_varint;
 use serde_json::{Value, json};
 
-use super::source::{Client, File, Source};
+use super::fuzz::{AVRO, AVRO_DATA, PROTO, PROTO_DATA, compile};
+use super::source::Client;
 use super::*;
-
-const AVRO: &str = r#"{"type":"record","name":"a.Order","fields":[
-    {"name":"id","type":"long"},
-    {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}},
-    {"name":"tags","type":{"type":"map","values":{"type":"enum","name":"E","symbols":["X","Y"]}}},
-    {"name":"sizes","type":{"type":"array","items":"float"}},
-    {"name":"next","type":["null","Order"],"default":"invalid"}]}"#;
-const AVRO_DATA: &[u8] = b"\x07\x02\xfb\x01\x06\x02[\x02\0\x04\0\0\xc0\x3f\0\0\xc0\x7f\0\0";
-
-const PROTO: &str = r#"syntax = "proto3"; package a;
-    import "google/protobuf/any.proto"; import "google/type/date.proto"; import "confluent/meta.proto";
-    message Node { Node next = 1; google.protobuf.Any any = 2; }
-    message Order {
-        map<string, int32> tags = 1;
-        message Line { int64 unit_price = 1 [(confluent.field_meta) = { doc: "x" }]; bool paid = 2; google.type.Date day = 3; }
-    }"#;
-const PROTO_DATA: &[u8] = b"\x04\x02\0\x08\x2a\x1a\x02\x10\x03";
-
-fn compile(kind: &str, text: &str) -> Result<Schema, Error> {
-    let files = vec![File {
-        name: "root".to_owned(),
-        text: text.to_owned(),
-    }];
-    Schema::compile(&Source {
-        kind: kind.to_owned(),
-        files,
-    })
-}
 
 fn framed(bytes: &[u8]) -> Option<Framed<'_>> {
     Framed::find(Part::Value, bytes, std::iter::empty())
