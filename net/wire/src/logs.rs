@@ -63,7 +63,7 @@ pub struct LogDescription {
     pub start: Offset,
     /// The durable end offset.
     pub end: Offset,
-    /// The epoch of the last record.
+    /// The epoch of the last record, even if that is deleted.
     pub last_epoch: Option<LeaderEpoch>,
     /// The largest epoch that is not above the sender's last, and its end offset.
     pub shared: Option<(LeaderEpoch, Offset)>,

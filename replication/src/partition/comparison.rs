@@ -74,6 +74,9 @@ impl OtherLog {
         if self.contains(own) {
             return (other.end > own.end).then_some(CatchUp::Append);
         }
+        if is_later && other.log_start == own.end {
+            return Some(CatchUp::HandOver);
+        }
         if !is_later || !self.is_eligible || own.last_epoch.is_none() {
             return None;
         }
@@ -128,6 +131,8 @@ mod tests {
             ("11", "---12", hand_over, hand_over),
             ("13", "---12", hand_over, None),
             ("111", "--2", hand_over, None),
+            ("11", "--2", hand_over, hand_over),
+            ("13", "--2", None, None),
             ("--", "--1", append, append),
             ("--", "111", append, None),
             ("--", "1", None, None),

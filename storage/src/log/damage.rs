@@ -132,6 +132,12 @@ impl<D: Disk> Log<D> {
         Ok(lost)
     }
 
+    /// Returns the base offset of the first segment with known damage.
+    #[must_use]
+    pub fn first_damaged_segment(&self) -> Option<Offset> {
+        self.damaged_bases().into_iter().min()
+    }
+
     /// Removes the first damaged segment and all later ones, so that the log can replicate them
     /// from another replica.
     ///
@@ -143,7 +149,7 @@ impl<D: Disk> Log<D> {
             self.shared.device.enter().await,
             self.shared.changes.enter().await,
         );
-        let Some(to) = self.damaged_bases().into_iter().min() else {
+        let Some(to) = self.first_damaged_segment() else {
             return Ok(());
         };
         // If no segment remains, only the log-start file can keep the earlier producers.

@@ -5,9 +5,9 @@
 
 use super::Log;
 use super::salvage::READ_LEN;
-use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::position::Position;
+use crate::{Latch, ReadError};
 use millrace_model::{LeaderEpoch, Offset};
 
 /// The name of an unfinished file, which recovery removes.
@@ -63,10 +63,13 @@ impl<D: Disk> Log<D> {
         from: Offset,
         is_committed: bool,
     ) -> Result<Option<SetAside>, DiskError> {
+        let Some((last, epoch)) = self.last_record(Offset(u64::MAX)).await? else {
+            return Ok(None);
+        };
         let kept = SetAside {
             from: from.max(self.local_start()),
-            to: self.ack_end(),
-            epoch: self.leader_epochs().latest().unwrap_or_default(),
+            to: last.plus(1),
+            epoch,
             is_committed,
         };
         if kept.from >= kept.to || self.set_aside_files().contains(&kept) {
@@ -84,6 +87,35 @@ impl<D: Disk> Log<D> {
         disk.sync_dir(dir).await?;
         self.shared.state.borrow_mut().set_aside.push(kept);
         Ok(Some(kept))
+    }
+
+    /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
+    /// recovery has stopped.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn last_record(
+        &self,
+        end: Offset,
+    ) -> Result<Option<(Offset, LeaderEpoch)>, DiskError> {
+        let last_below = |it: Offset| it.min(end).0.checked_sub(1).map(Offset);
+        if !self.is_partly_recovered() {
+            let last = last_below(self.ack_end());
+            return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
+        }
+        let files = self.segment_files().await?;
+        for base in files.into_iter().rev().filter(|it| *it < end) {
+            let (mut frames, mut last) = (self.intact_frames(base).await?, None);
+            while let Some(header) = frames.next().await?.map(|it| *it.header())
+                && header.base_offset < end
+            {
+                last = last_below(header.next_offset()).zip(Some(header.leader_epoch));
+            }
+            if last.is_some() {
+                return Ok(last);
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the log's files of truncated records.
@@ -107,8 +139,36 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    fn is_partly_recovered(&self) -> bool {
+        matches!(self.latched(), Some(Latch::Damaged { .. }))
+    }
+
     async fn write_set_aside(&self, file: &D::File, kept: SetAside) -> Result<(), DiskError> {
-        let (mut next, mut at, mut pending) = (kept.from, Position::ZERO, Vec::new());
+        let (mut at, mut pending) = (Position::ZERO, Vec::new());
+        let mut write = async |frames: &[u8]| {
+            pending.extend_from_slice(frames);
+            if pending.len() >= READ_LEN {
+                let len = pending.len() - pending.len() % BLOCK_LEN;
+                self.write_blocks(file, (at, pending.drain(..len).collect()))
+                    .await?;
+                at = at.plus(len);
+            }
+            Ok(())
+        };
+        match self.is_partly_recovered() {
+            true => self.copy_from_files(kept.from, &mut write).await?,
+            false => self.copy_readable(kept, &mut write).await?,
+        }
+        self.write_blocks(file, (at, pending)).await?;
+        file.sync().await
+    }
+
+    async fn copy_readable(
+        &self,
+        kept: SetAside,
+        write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        let mut next = kept.from;
         while next < kept.to {
             let runs = match self.read_for_replica(next, READ_LEN, kept.to).await {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
@@ -122,14 +182,28 @@ impl<D: Disk> Log<D> {
                 .or_else(next_block)
                 .or_else(next_segment);
             next = end.filter(|end| *end > next).unwrap_or(kept.to);
-            runs.iter()
-                .for_each(|run| pending.extend_from_slice(run.as_bytes()));
-            let len = pending.len() - pending.len() % BLOCK_LEN;
-            self.write_blocks(file, (at, pending.drain(..len).collect()))
-                .await?;
-            at = at.plus(len);
+            for run in &runs {
+                write(run.as_bytes()).await?;
+            }
         }
-        self.write_blocks(file, (at, pending)).await?;
-        file.sync().await
+        Ok(())
+    }
+
+    async fn copy_from_files(
+        &self,
+        from: Offset,
+        write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        let files = self.segment_files().await?;
+        let first = files.partition_point(|it| *it <= from).saturating_sub(1);
+        for &base in &files[first..] {
+            let mut frames = self.intact_frames(base).await?;
+            while let Some(frame) = frames.next().await? {
+                if frame.header().next_offset() > from {
+                    write(frame.bytes()).await?;
+                }
+            }
+        }
+        Ok(())
     }
 }

@@ -182,7 +182,7 @@ impl Partition {
                 let sources = self.sources();
                 skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
             }
-            Remedy::Copy => match self.log.cut_damage().await {
+            Remedy::Copy => match self.cut_damage().await {
                 Ok(()) => millrace_log::warn!(
                     partition = self.name(),
                     from = self.log.accepted_end().0,

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_model::{BrokerId, ErrorCode, LogId, Offset};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, ReplicaSource, Replicas};
@@ -140,12 +140,15 @@ impl Partition {
     /// Returns whether the leader has this log's record at `offset`, or `None` if it cannot be
     /// asked. An earlier release is trusted.
     pub(super) async fn leader_has(&self, offset: Offset) -> Option<bool> {
-        let Some((replicas, epoch)) = self
-            .context
-            .other_replicas
-            .get()
-            .zip(self.log.epoch_at(offset))
-        else {
+        match self.log.epoch_at(offset) {
+            Some(epoch) => self.leader_has_in(offset, epoch).await,
+            None => Some(true),
+        }
+    }
+
+    /// Like [`Self::leader_has`], for a record of `epoch`.
+    pub(super) async fn leader_has_in(&self, offset: Offset, epoch: LeaderEpoch) -> Option<bool> {
+        let Some(replicas) = self.context.other_replicas.get() else {
             return Some(true);
         };
         let leader = replicas.of(self.id).into_iter().find(|it| it.is_leader)?;
@@ -172,6 +175,12 @@ impl Partition {
             && self.repair.failed_rebuild.get() != Some(self.repair.remedy())
             && self.ended.raised().is_none()
             && self.sources().is_some()
+    }
+
+    /// Returns whether recovery has stopped at damage that another replica may still repair. The
+    /// log's end is unknown until then.
+    pub(crate) fn is_completing(&self) -> bool {
+        self.is_damaged() && self.wants_rebuild()
     }
 
     /// Rebuilds the log until it is intact, or no replica can be expected to help.

@@ -51,6 +51,12 @@ impl Partition {
         (position, epochs)
     }
 
+    /// Returns the epoch of the last record of a log whose records are all deleted.
+    pub(crate) fn last_deleted_epoch(&self) -> Option<LeaderEpoch> {
+        let is_empty = self.log.accepted_end() == self.log.log_start();
+        self.log.leader_epochs().latest().filter(|_| is_empty)
+    }
+
     /// Durably appends another replica's frames to a log that is about to be led in `epoch`.
     pub(crate) async fn append_missing(
         &self,

@@ -44,9 +44,7 @@ impl Partition {
     async fn prepare_cut(&self, cut: Cut) -> Result<bool, ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
-        let stored = self.directory().stored_high_watermark(self.id);
-        let committed = self.role.high_watermark.get().max(stored);
-        let start = self.log.local_start();
+        let (start, committed) = (self.log.local_start(), self.committed_end());
         // The leader of a tiered log may evict the record before it is asked.
         let is_comparable = |to| !settings.tiers() || to <= self.log.log_start();
         // Such a replica is reset to copy records that the leader has.
@@ -75,6 +73,39 @@ impl Partition {
             Cut::Truncate(to) | Cut::Reset(to) => self.set_aside(to, false).await?,
         }
         Ok(true)
+    }
+
+    /// Removes the first damaged segment and all later ones. Their intact records are set aside
+    /// unless the leader has them.
+    pub(in crate::partition) async fn cut_damage(&self) -> Result<(), ChangeError> {
+        if let Some(from) = self.log.first_damaged_segment()
+            && let Some((last, epoch)) = self.log.last_record(Offset(u64::MAX)).await?
+            && last >= from
+            && self.leader_has_in(last, epoch).await != Some(true)
+        {
+            let is_unclean = self.role.unclean_epoch.get() > Some(epoch);
+            let is_committed = is_unclean || self.leader_lacks_committed().await?;
+            self.set_aside(from, is_committed).await?;
+        }
+        self.log.cut_damage().await
+    }
+
+    /// Returns whether the leader lacks the last committed record, although it has the first one.
+    /// Without that one, its retention may have deleted both.
+    async fn leader_lacks_committed(&self) -> Result<bool, ChangeError> {
+        let start = self.log.local_start();
+        let last = self.log.last_record(self.committed_end()).await?;
+        let Some(((last, epoch), first_epoch)) = last.zip(self.log.epoch_at(start)) else {
+            return Ok(false);
+        };
+        Ok(self.leader_has_in(last, epoch).await == Some(false)
+            && self.leader_has_in(start, first_epoch).await == Some(true))
+    }
+
+    /// Returns the highest high watermark that this replica remembers.
+    fn committed_end(&self) -> Offset {
+        let stored = self.directory().stored_high_watermark(self.id);
+        self.role.high_watermark.get().max(stored)
     }
 
     /// Returns false if the log is unchanged, and the leader must be asked again.

@@ -66,7 +66,7 @@ impl OwnLog {
         let mut epochs = self.epochs.clone();
         epochs.truncate_end(other.end);
         let is_prefix = other.end <= self.position.end && epochs.latest() == other.last_epoch;
-        // An empty log has no epoch that could prove it.
+        // A log that was reset has no epoch that could prove it.
         is_prefix && other.last_epoch.is_some()
     }
 }

@@ -88,12 +88,15 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
             false => LogState::Opening,
         };
     };
+    if partition.is_completing() {
+        return LogState::Opening;
+    }
     let (position, epochs) = partition.position();
     let shared = OtherLog::shared_end(&epochs, position.end, last);
     LogState::Open(LogDescription {
         start: position.log_start,
         end: position.end,
-        last_epoch: position.last_epoch,
+        last_epoch: position.last_epoch.or(partition.last_deleted_epoch()),
         shared: shared.map(|it| (it.epoch, it.start)),
         compacted_end: partition.log().compacted_end(),
         is_faulty: partition.is_faulty(),

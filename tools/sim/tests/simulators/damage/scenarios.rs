@@ -99,6 +99,62 @@ fn a_rolled_back_leader_serves_no_deleted_record() {
 }
 
 #[test]
+fn a_rolled_back_leader_adopts_a_log_that_starts_at_or_after_its_end() {
+    // The older disk has 20 records.
+    for (end, start) in [(60, 20), (60, 40), (60, 60), (20, 20)] {
+        for (min_in_sync, is_sealed) in [("1", false), ("1", true), ("2", false), ("2", true)] {
+            let settings = [
+                ("remote.storage.enable", "false"),
+                ("min.insync.replicas", min_in_sync),
+                ("segment.ms", if is_sealed { "500" } else { "3600000" }),
+            ];
+            let of_broker = "auto.replica.rebalance.enable = false";
+            let script = Script::start_with_voters(1, 3, &[3, 2, 1], &settings, of_broker);
+            script.produce(0..20);
+            script.stop(3);
+            let older = files::snapshot(&script.disk(3));
+            script.restart(3);
+            script.until_in_sync(&[3, 2, 1]);
+            if end > 20 {
+                script.produce(20..end);
+            }
+            let leader = script.metadata().state.leader.unwrap();
+            assert_eq!(script.delete_records(leader.0, start), ErrorCode::None);
+            script.pass(Duration::from_secs(3));
+            REPLICAS.iter().for_each(|it| script.stop(*it));
+            let (target, damage) = (Target::WholeLog, Damage::Older);
+            assert!(files::apply(
+                &script.disk(3),
+                ALL_LOGS,
+                target,
+                damage,
+                &older
+            ));
+            REPLICAS.iter().for_each(|it| script.restart(*it));
+            let case = format!("{start}..{end}, {min_in_sync}, {is_sealed}");
+            assert_eq!(script.produce(end..end + 10), end, "{case}");
+            script.until_in_sync(&[3, 2, 1]);
+            for broker in REPLICAS {
+                let expected = Vec::from_iter(start..end + 10);
+                assert_eq!(script.read(broker, start..end + 10), expected, "{case}");
+                assert_eq!(script.tiers(broker).log_start.0, start, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_rolled_back_leader_waits_for_the_repair_of_the_other_replicas() {
+    let mut cluster = stopped(Topic::Plain, "2");
+    assert!(cluster.damage(3, Target::WholeDisk, Damage::Older));
+    assert!(cluster.damage(2, Target::ActiveSegment, Damage::Flipped(55)));
+    assert!(cluster.damage(1, Target::ActiveSegment, Damage::Flipped(75)));
+    [3, 2].iter().for_each(|it| cluster.script.restart(*it));
+    cluster.script.pass(Duration::from_secs(40));
+    cluster.check();
+}
+
+#[test]
 fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
     passes_unless(
         || engine::plant(Some(engine::Planted::LogsNotCompared)),
@@ -203,6 +259,43 @@ fn records_that_an_unclean_leader_lacks_are_set_aside() {
     let frame =
         millrace_model::Frame::check_stored(kept.unwrap().1, script.metadata().log.checksum_seed());
     assert_eq!(frame.unwrap().header().record_count, 20);
+}
+
+#[test]
+fn a_damaged_replica_sets_aside_the_records_that_an_unclean_leader_lacks() {
+    let settings = [
+        ("remote.storage.enable", "false"),
+        ("unclean.leader.election.enable", "true"),
+        ("segment.ms", "3600000"),
+    ];
+    let script = Script::start(1, &[2, 3], &settings);
+    let log = script.metadata().log;
+    script.produce(0..10);
+    script.stop(3);
+    (1..6).for_each(|it| assert_eq!(script.produce(10 * it..10 * it + 10), 10 * it));
+    script.stop(2);
+    let (target, damage) = (Target::ActiveSegment, Damage::Flipped(50));
+    assert!(files::apply(
+        &script.disk(2),
+        ALL_LOGS,
+        target,
+        damage,
+        &[].into()
+    ));
+    let intact = intact_offsets(&script.disk(2), log, ALL_LOGS);
+    assert!(intact.len() == 50 && intact.contains(&59), "{intact:?}");
+    script.restart(3);
+    assert_eq!(script.produce(60..65), 10);
+    script.restart(2);
+    script.until_in_sync(&[2, 3]);
+    let files = files::snapshot(&script.disk(2));
+    let kept = files.iter().find(|it| it.0.ends_with("0-60-0.committed"));
+    let (mut rest, mut offsets) = (&kept.expect("the records are set aside").1[..], Vec::new());
+    while let Ok(frame) = millrace_model::Frame::check_stored(rest, log.checksum_seed()) {
+        offsets.extend(frame.header().base_offset.0..frame.header().next_offset().0);
+        rest = &rest[frame.len()..];
+    }
+    assert_eq!(offsets, Vec::from_iter(intact));
 }
 
 #[test]
