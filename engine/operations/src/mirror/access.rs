@@ -11,6 +11,7 @@ use millrace_kafka::{
     DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
 use millrace_latency::words::visible;
+use millrace_model::MirrorStage;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity,
@@ -22,7 +23,9 @@ use millrace_shard::shard::Shard;
 
 use super::client::SourceClient;
 use super::connection::check;
+use super::definition::{Definition, MirrorTopic, topics_of};
 use super::failure;
+use super::peers::as_broker;
 use crate::operations::rules::{self, format_acl};
 use crate::operations::{Caller, Intent, quotas};
 
@@ -42,6 +45,58 @@ pub(super) struct AccessPlan {
     warnings: Vec<String>,
     /// Why the ACLs could not be compared.
     pub(super) acl_error: Option<String>,
+}
+
+/// Applies the source's ACLs and quotas, if the mirror follows them. Returns the problems.
+pub(super) async fn follow(
+    shard: &Shard,
+    client: &mut SourceClient,
+    definition: &Definition,
+) -> Vec<String> {
+    let Some((owner, address)) = definition.owner.as_ref().filter(|_| !definition.is_halted) else {
+        return Vec::new();
+    };
+    let mut problems = Vec::new();
+    let copy = async {
+        let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
+        let plan = AccessPlan::of(shard, client, &owner).await;
+        let is_empty = plan.removes() && has_lost_topics(shard, client).await?;
+        // A cut-over revokes Write at the source after draining, so this check follows the read.
+        if is_cutting_over(shard, &client.name) {
+            return Ok(());
+        }
+        problems = plan.report().warnings;
+        if is_empty {
+            return Err(failure(
+                "the source has none of the mirror's topics, so it may have lost them too; `millctl mirror sync --access --yes` copies them once",
+            ));
+        }
+        plan.apply(shard, &as_broker(shard), (&owner, *address))
+            .await
+    };
+    if let Err(error) = copy.await {
+        problems.insert(
+            0,
+            format!("ACLs and quotas are not copied: {}", error.message),
+        );
+    }
+    problems
+}
+
+/// Returns whether some topic from the source `mirror` is draining, sealing or promoted.
+pub(super) fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
+    let cluster = shard.metadata().cluster();
+    let mut stages = cluster.mirror_topics(mirror).map(|(_, state)| state.stage);
+    stages.any(|it| it == MirrorStage::Draining || it.is_sealed())
+}
+
+/// Returns whether the mirror has topics, and the source has none of them.
+async fn has_lost_topics(shard: &Shard, client: &mut SourceClient) -> Result<bool, Refusal> {
+    let topics = topics_of(shard, &client.name, None);
+    let names = topics.iter().map(|it| it.topic.name.to_string());
+    let metadata = client.metadata(shard, Some(names.collect())).await?;
+    let is_lost = |it: &MirrorTopic| metadata.topic(&it.topic.name, it.state.source_id).is_err();
+    Ok(!topics.is_empty() && topics.iter().all(is_lost))
 }
 
 impl AccessPlan {
@@ -111,6 +166,11 @@ impl AccessPlan {
             quotas::alter(shard, caller, entity, changes, Intent::Make).await?;
         }
         Ok(())
+    }
+
+    fn removes(&self) -> bool {
+        let mut quotas = self.quotas.values().flatten();
+        !self.remove.is_empty() || quotas.any(|it| it.amount.is_none())
     }
 
     fn refuse_lockout(

@@ -120,11 +120,13 @@ impl Connection {
             let response = self
                 .exchange(SaslAuthenticateRequest { auth_bytes })
                 .await?;
-            check(
-                response.error_code,
-                "the login",
-                response.error_message.as_deref(),
-            )?;
+            let why = match credentials.password.expose() {
+                [b'"', .., b'"'] | [b'\'', .., b'\''] => {
+                    Some("the quotes around the password count as a part of it")
+                }
+                _ => response.error_message.as_deref(),
+            };
+            check(response.error_code, "the login", why)?;
             let lifetime = u32::try_from(response.session_lifetime_ms).ok();
             let lifetime = lifetime.filter(|ms| *ms > 0);
             self.login_due = lifetime.map(|ms| now() + Duration::from_millis(ms.into()) * 3 / 4);

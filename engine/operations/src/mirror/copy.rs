@@ -31,7 +31,7 @@ use millrace_shard::shard::services::{Blocked, BlockedClients};
 use millrace_shard::trace::Reception;
 
 use super::connection::check;
-use super::link::{APPEND_TIMEOUT, Subscription};
+use super::link::{APPEND_TIMEOUT, Link, Subscription};
 use super::source::Source;
 use super::{Lag, Mirrors, failure};
 use crate::log_io::{all_committed, headers, read_frame};
@@ -42,6 +42,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// How long a problem lasts before health and the log report it.
 const REPORT_AFTER_MS: u64 = 10_000;
+
+/// How long a source may leave a fetch unanswered before that counts as lag.
+const SILENCE_MS: u64 = 2_000;
 
 /// How long a source may end before the copy, while its new leader learns the high watermark.
 const SHORTER_FOR_MS: u64 = 30_000;
@@ -56,6 +59,7 @@ pub(super) struct PartitionCopy {
     state: MirrorState,
     ended: Signal<()>,
     partition: RefCell<Weak<Partition>>,
+    link: RefCell<Weak<Link>>,
     /// The source's offsets in the last response that agreed with the local log.
     source: Cell<Option<SourceOffsets>>,
     is_caught_up: Cell<bool>,
@@ -94,6 +98,7 @@ impl PartitionCopy {
             state: state.clone(),
             ended: Signal::default(),
             partition: RefCell::default(),
+            link: RefCell::default(),
             source: Cell::default(),
             is_caught_up: Cell::default(),
             caught_up_at: Cell::new(state.since),
@@ -127,6 +132,30 @@ impl PartitionCopy {
         self.state.stage.copies()
     }
 
+    /// Continues the counts of the task that this one replaces.
+    pub(super) fn succeed(&self, earlier: &Self) {
+        self.lost.set(earlier.lost.get());
+        self.caught_up_at.update(|it| it.max(earlier.complete_at()));
+    }
+
+    /// Returns whether nothing shows that the copy has ever been caught up.
+    pub(super) fn is_first(&self) -> bool {
+        !self.is_caught_up.get() && self.caught_up_at.get() <= self.state.since
+    }
+
+    /// Returns the last time at which the copy is known to have had all records of the source.
+    fn complete_at(&self) -> Timestamp {
+        let link = self
+            .link
+            .borrow()
+            .upgrade()
+            .filter(|_| self.is_caught_up.get());
+        let confirmed_at = link.map(|it| it.confirmed_at.get());
+        self.caught_up_at
+            .get()
+            .max(confirmed_at.unwrap_or_default())
+    }
+
     /// Returns the lag as of the last response.
     pub(super) fn lag(&self) -> Lag {
         let end = self
@@ -137,9 +166,9 @@ impl PartitionCopy {
         let ends = self.source.get().zip(end);
         Lag {
             offsets: ends.map_or(0, |(source, end)| source.end.0.saturating_sub(end.0)),
-            ms: match self.is_caught_up.get() {
-                true => 0,
-                false => age_ms(self.caught_up_at.get()),
+            ms: match age_ms(self.complete_at()) {
+                ..SILENCE_MS if self.is_caught_up.get() => 0,
+                ms => ms,
             },
         }
     }
@@ -279,6 +308,7 @@ impl PartitionCopy {
         let mut subscription = source
             .subscribe(shard, (name, index), self.state.source_id)
             .await?;
+        self.link.replace(Rc::downgrade(&subscription.link));
         let failed = Rc::clone(&attempt.failed);
         let failed = async {
             let code = or(failed.wait(), partition.ended()).await;

@@ -35,6 +35,9 @@ pub(super) struct Definition {
     pub(super) selection: Selection,
     /// The principal and address that a scheduled copy of ACLs must not lock out.
     pub(super) owner: Option<(String, IpAddr)>,
+    /// When the last topic of a deleted mirror with the same name was added.
+    #[serde(default)]
+    earlier_until_ms: i64,
     #[serde(skip)]
     pub(super) is_halted: bool,
 }
@@ -46,6 +49,16 @@ pub(super) struct MirrorTopic {
 }
 
 impl Definition {
+    /// Returns the empty definition of a new mirror.
+    pub(super) fn new(shard: &Shard, name: &str) -> Self {
+        let cluster = shard.metadata().cluster();
+        let earlier = cluster.mirror_topics(name).map(|(_, state)| state.since.0);
+        Self {
+            earlier_until_ms: earlier.max().unwrap_or(0),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn of(shard: &Shard, name: &str) -> Result<Self, Refusal> {
         let cluster = shard.metadata().cluster();
         let value = |key| cluster.mirror(name).iter().find(|it| it.name == key);
@@ -59,6 +72,11 @@ impl Definition {
             is_halted: value(HALTED).is_some(),
             ..definition
         })
+    }
+
+    /// Returns whether a topic with this mirror's name was promoted by an earlier mirror.
+    pub(super) fn is_earlier(&self, state: &MirrorState) -> bool {
+        state.stage == MirrorStage::Promoted && state.since.0 <= self.earlier_until_ms
     }
 
     pub(super) async fn store(&self, shard: &Shard, name: &str) -> Result<(), Refusal> {
@@ -98,8 +116,10 @@ pub(super) async fn propose(shard: &Shard, change: MirrorChange) -> Result<(), R
 
 /// Returns the mirror's topics that match `only`, by name.
 pub(super) fn topics_of(shard: &Shard, name: &str, only: Option<&Pattern>) -> Vec<MirrorTopic> {
+    let definition = Definition::of(shard, name).unwrap_or_default();
     let cluster = shard.metadata().cluster();
     let topics = cluster.mirror_topics(name);
+    let topics = topics.filter(|(_, state)| !definition.is_earlier(state));
     let topics = topics.filter(|(topic, _)| only.is_none_or(|it| it.matches(&topic.name)));
     let topics = topics.map(|(topic, state)| MirrorTopic {
         topic: topic.clone(),

@@ -65,6 +65,14 @@ impl GroupOffsets {
     }
 }
 
+/// The offsets that a copy has not replaced.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) count: usize,
+    /// How many of them are missing or below the source's.
+    pub(super) outdated: usize,
+}
+
 /// A group at the source, with its offsets in mirror topics.
 struct SourceGroup<'a> {
     report: GroupCopy,
@@ -252,7 +260,10 @@ impl<'a> SourceGroup<'a> {
                     false => send(shard, offsets).await,
                 };
                 match kept {
-                    Ok(kept) => self.report.kept += kept,
+                    Ok(kept) => {
+                        self.report.kept += kept.count;
+                        self.report.outdated += kept.outdated;
+                    }
                     Err(error) => self.report.failure = Some(error.message),
                 }
             }
@@ -268,16 +279,17 @@ fn log_of(topic: &MirrorTopic, index: u32) -> Option<LogId> {
     })
 }
 
-async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<usize, Refusal> {
+async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<Kept, Refusal> {
     let coordinator = Groups::of(shard).coordinator_of(&offsets.group).await?;
     match peers::call(shard, Some(coordinator), PeerQuery::CopyOffsets(offsets)).await? {
-        PeerAnswer::Kept(kept) => Ok(kept),
+        PeerAnswer::Kept(count) => Ok(Kept { count, outdated: 0 }),
+        PeerAnswer::Outdated(kept) => Ok(kept),
         _ => Err(peers::unexpected()),
     }
 }
 
-/// Stores offsets at their coordinator, which is this broker. Returns how many were not replaced.
-pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<usize, Refusal> {
+/// Stores offsets at their coordinator, which is this broker.
+pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Refusal> {
     copy.check_topic(shard)?;
     let send = |request| Box::pin(Groups::of(shard).call(Client::default(), request));
     let refusal = |code: ErrorCode| {
@@ -331,15 +343,18 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<usize
     let Response::Offsets(stored) = send(Request::FetchOffsets(fetch)).await else {
         return Err(refusal(ErrorCode::CoordinatorNotAvailable));
     };
-    let differing = stored.iter().filter(|it| {
+    let mut kept = Kept::default();
+    for it in &stored {
         let offset = it.committed.as_ref().map(|it| it.offset.0.cast_unsigned());
-        offset != wanted.get(&it.partition).copied()
-    });
-    Ok(differing.count())
+        let wanted = wanted.get(&it.partition).copied();
+        kept.count += usize::from(offset != wanted);
+        kept.outdated += usize::from(offset < wanted);
+    }
+    Ok(kept)
 }
 
-/// Raises the start offsets of a share group. Returns how many were not replaced.
-async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<usize, Refusal> {
+/// Raises the start offsets of a share group.
+async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Refusal> {
     let (caller, topic) = (as_broker(shard), &copy.topic);
     let partitions = Vec::from_iter(copy.offsets.iter().map(|(index, ..)| *index));
     let known = share_groups::offsets(
@@ -352,10 +367,10 @@ async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<us
     for it in known.await? {
         starts.extend(it.statistics?.map(|known| (it.partition, known.start)));
     }
-    let (mut raised, mut kept) = (Vec::new(), 0);
+    let (mut raised, mut kept) = (Vec::new(), Kept::default());
     for (index, offset, _) in &copy.offsets {
         match starts.get(index) {
-            Some(start) if start >= offset => kept += usize::from(start > offset),
+            Some(start) if start >= offset => kept.count += usize::from(start > offset),
             _ => raised.push((topic.clone(), *index, StartOffset::Offset(Offset(*offset)))),
         }
     }
@@ -365,7 +380,10 @@ async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<us
     }
     copy.check_topic(shard)?;
     match share_groups::alter_offsets(shard, &caller, &copy.group, raised).await {
-        Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(kept + count),
+        Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(Kept {
+            count: kept.count + count,
+            outdated: count,
+        }),
         results => results?
             .into_iter()
             .collect::<Result<(), _>>()

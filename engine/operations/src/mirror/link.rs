@@ -45,7 +45,7 @@ pub(super) struct Link {
     waiting: RefCell<BTreeMap<SourcePartition, Rc<Mailbox>>>,
     changed: Notice,
     /// When the last request that has a response was sent.
-    confirmed_at: Cell<Timestamp>,
+    pub(super) confirmed_at: Cell<Timestamp>,
     failure: RefCell<Option<Refusal>>,
 }
 
@@ -75,7 +75,7 @@ impl Drop for Round {
 
 /// A partition's use of a link.
 pub(super) struct Subscription {
-    link: Rc<Link>,
+    pub(super) link: Rc<Link>,
     partition: SourcePartition,
     position: FetchPosition,
     mailbox: Rc<Mailbox>,

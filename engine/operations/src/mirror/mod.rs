@@ -151,20 +151,19 @@ impl Mirrors {
     fn follow(&self, shard: &Rc<Shard>, log: LogId, state: Option<&MirrorState>) {
         let wanted = state.and_then(|state| Some((state, shard.metadata().led(log).ok()?)));
         let mut copies = self.copies.borrow_mut();
-        let mut lost = 0;
-        if let Some(copy) = copies.get(&log) {
-            if wanted.is_some_and(|(state, epoch)| copy.continues(state, epoch)) {
-                return;
-            }
-            lost = copy.lost.get();
-            copy.end();
-            copies.remove(&log);
+        let continues = |copy: &Rc<PartitionCopy>| {
+            wanted.is_some_and(|(state, epoch)| copy.continues(state, epoch))
+        };
+        if copies.get(&log).is_some_and(continues) {
+            return;
         }
+        let earlier = copies.remove(&log);
         if let Some((state, epoch)) = wanted {
             let copy = PartitionCopy::start(shard, log, state, epoch);
-            copy.lost.set(lost);
+            earlier.iter().for_each(|it| copy.succeed(it));
             copies.insert(log, copy);
         }
+        earlier.iter().for_each(|it| it.end());
     }
 
     fn source(&self, name: &str) -> Rc<Source> {

@@ -17,7 +17,7 @@ use millrace_wire::{Request, Response};
 use serde::{Deserialize, Serialize};
 
 use super::definition::MirrorTopic;
-use super::groups::{self, GroupOffsets};
+use super::groups::{self, GroupOffsets, Kept};
 use super::supervisor::{GroupsRequest, GroupsResult, Supervision, Supervisor};
 use super::{Mirrors, failure, verify};
 use crate::coordinator::groups::share::peer::{PeerLog, by_leader};
@@ -53,6 +53,8 @@ pub(super) enum PeerAnswer {
     Verification(Verification),
     /// The number of offsets that were not replaced.
     Kept(usize),
+    /// Replaces `Kept` if some offsets are outdated.
+    Outdated(Kept),
     Supervision(Supervision),
     Groups(GroupsResult),
 }
@@ -70,6 +72,8 @@ pub(super) struct Position {
     pub(super) is_sealed: bool,
     pub(super) is_unverified: bool,
     pub(super) lag_ms: u64,
+    #[serde(default)]
+    pub(super) is_first_copy: bool,
     pub(super) lost: u64,
     pub(super) problem: Option<String>,
 }
@@ -94,7 +98,10 @@ pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerAns
             let compare = move |shard| Box::pin(verify::compare_part(shard, log, Offset(from)));
             PeerAnswer::Verification(call_owner(shard, log, compare).await?)
         }
-        PeerQuery::CopyOffsets(offsets) => PeerAnswer::Kept(groups::store(shard, offsets).await?),
+        PeerQuery::CopyOffsets(offsets) => match groups::store(shard, offsets).await? {
+            Kept { count, outdated: 0 } => PeerAnswer::Kept(count),
+            kept => PeerAnswer::Outdated(kept),
+        },
         PeerQuery::CopyGroups(request) => {
             let copy = move |shard| -> ServiceFuture<'static, _> {
                 Box::pin(Supervisor::copy_groups(shard, request))
@@ -184,6 +191,7 @@ async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Refusal> {
         position.is_sealed = copy.is_sealed.get();
         position.is_unverified = copy.is_unverified.get();
         position.lag_ms = copy.lag().ms;
+        position.is_first_copy = copy.is_first();
         position.lost = copy.lost.get();
         position.problem = copy.problem().map(|(_, message)| message);
     }

@@ -27,7 +27,7 @@ pub(super) async fn step(
     scope: Option<&str>,
     seal_at: Option<u64>,
 ) -> Result<Promotion, Refusal> {
-    let definition = Definition::of(shard, name)?;
+    let mut definition = Definition::of(shard, name)?;
     let only = scope.map(pattern).transpose()?;
     let unsealed = || {
         let mut topics = topics_of(shard, name, only.as_ref());
@@ -41,15 +41,16 @@ pub(super) async fn step(
             stopped.topic.name, stopped.state.cause
         )));
     }
-    if !unsealed().is_empty() {
+    // The source may have topics that the mirror has not added yet, also during a pause.
+    let is_open = !std::mem::take(&mut definition.is_halted) && only.is_none();
+    if is_open || !unsealed().is_empty() {
         let drained = async {
             if seal_at.is_some() {
                 // The last topics, partitions and settings arrive now.
-                let mut survey = Survey::of(shard, &mut client, &definition, false).await?;
+                let mut survey =
+                    Survey::of(shard, &mut client, &definition, only.as_ref(), false).await?;
                 survey.apply(shard, &mut client, &definition, None).await;
-                if let Some(problem) = survey.problems.pop().filter(|_| only.is_none()) {
-                    return Err(failure(problem));
-                }
+                survey.first_problem()?;
             }
             set_stage(shard, &unsealed(), None, MirrorStage::Draining).await?;
             let topics = unsealed();
@@ -154,6 +155,9 @@ async fn copy_groups(
                 .or(pending)
                 .map(|why| format!("group `{name}`: {why}")),
         );
+        if copy.outdated > 0 && promotion.outdated_groups.len() < MAX_GROUPS {
+            promotion.outdated_groups.push(copy.group.clone());
+        }
         if copy.is_active_at_source
             && copy.offsets > 0
             && promotion.active_groups.len() < MAX_GROUPS

@@ -18,11 +18,13 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
 
-use super::access::AccessPlan;
+use super::access::{self, AccessPlan, is_cutting_over};
 use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
-use super::definition::{Definition, pattern, propose, set_halted, set_stage, topics_of};
+use super::definition::{
+    Definition, MirrorTopic, pattern, propose, set_halted, set_stage, topics_of,
+};
 use super::peers::{self, PeerAnswer, PeerQuery};
-use super::supervisor::{GroupsRequest, is_cutting_over};
+use super::supervisor::GroupsRequest;
 use super::topics::Survey;
 use super::{failure, groups, promotion, status};
 use crate::operations::names::TopicRef;
@@ -204,7 +206,7 @@ impl Call<'_> {
         let mut definition = self.merge(selection, adds)?;
         check_selection(shard, &definition.selection)?;
         let mut client = SourceClient::new(name);
-        let mut survey = Survey::of(shard, &mut client, &definition, adopts).await?;
+        let mut survey = Survey::of(shard, &mut client, &definition, None, adopts).await?;
         definition
             .cluster_id
             .clone_from(&survey.metadata.cluster_id);
@@ -239,6 +241,9 @@ impl Call<'_> {
             shard.require_feature_level(MIRRORS).await?;
             definition.store(shard, name).await?;
             self.audit("mirror defined", Operation::Create);
+            // The source's denials must be in force before its records arrive.
+            let notes = Box::pin(access::follow(shard, &mut client, &definition)).await;
+            survey.notes.extend(notes);
             survey
                 .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
                 .await;
@@ -267,7 +272,7 @@ impl Call<'_> {
                 let message = format!("mirror `{name}` exists; `millctl mirror add` extends it");
                 return Err(Refusal::new(ErrorCode::DuplicateResource, message));
             }
-            (known, false) => known.unwrap_or_default(),
+            (known, false) => known.unwrap_or_else(|_| Definition::new(self.shard, self.name)),
         };
         if definition.is_halted {
             return Err(failure("the mirror is paused or promoted; resume it first"));
@@ -348,15 +353,28 @@ impl Call<'_> {
                 )));
             }
         }
+        let checked = Survey::check_creation(shard, &mut client, &definition, metadata).await;
+        checked.map_err(|error| failure(format!("nothing was deleted: {}", error.message)))?;
         for it in &local {
             topics::delete(shard, self.caller, TopicRef::Id(it.topic.id)).await?;
         }
         self.audit("mirror topics copied again", Operation::Alter);
-        let mut survey = Survey::of(shard, &mut client, &definition, false).await?;
+        let mut survey = Survey::of(shard, &mut client, &definition, self.only, false).await?;
         survey
             .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
             .await;
-        Ok(())
+        // The status reports the problems of other topics.
+        let is_lost = |it: &&MirrorTopic| {
+            shard
+                .metadata()
+                .cluster()
+                .topic_named(&it.topic.name)
+                .is_none()
+        };
+        match local.iter().find(is_lost) {
+            Some(_) => survey.first_problem(),
+            None => Ok(()),
+        }
     }
 
     async fn sync_groups(&self, names: &[String]) -> Result<Vec<GroupCopy>, Refusal> {

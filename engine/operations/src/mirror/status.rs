@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_console::mirror::{MirrorStatus, TopicStatus};
-use millrace_model::{LogId, MirrorStage};
+use millrace_model::{LogId, MirrorStage, PartitionId};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
@@ -88,8 +88,33 @@ impl SourceEnds {
                 status.lost += position.lost;
                 if lag != Some(0) && !state.stage.is_sealed() {
                     status.lag_ms = status.lag_ms.max(position.lag_ms);
+                    status.is_first_copy |= position.is_first_copy;
                 }
             }
+        }
+        let at_source = self.metadata.topics.get(&*topic.name);
+        let count = at_source.map_or(0, |it| it.partitions.len() as u32);
+        status.missing_partitions = count.saturating_sub(status.partitions);
+        for partition in (status.partitions..count).map(PartitionId) {
+            let end = self.end(
+                mirrored,
+                LogId {
+                    topic: topic.id,
+                    partition,
+                },
+            );
+            surplus = surplus.saturating_add(end.unwrap_or(0));
+            status.lag = status
+                .lag
+                .zip(end)
+                .map(|(sum, end)| sum.saturating_add(end));
+        }
+        if status.missing_partitions > 0 && !state.stage.copies() {
+            let message = format!(
+                "the source has {count} partitions, and this copy has {}",
+                status.partitions
+            );
+            status.problem.get_or_insert(message);
         }
         if state.stage.is_sealed() && surplus > 0 {
             status.problem = Some(format!(

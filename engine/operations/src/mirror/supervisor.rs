@@ -14,20 +14,18 @@ use millrace_latency::words::visible;
 use millrace_model::{BrokerId, ErrorCode, MirrorStage, ShardId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_runtime::sleep;
-use millrace_security::Principal;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
 use millrace_shard::notice::{Notice, Signal};
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
-use super::access::AccessPlan;
 use super::client::SourceClient;
 use super::copy::age_ms;
 use super::definition::{Definition, pattern, set_stage, topics_of};
-use super::peers::{self, PeerAnswer, PeerQuery, as_broker, positions_of};
+use super::peers::{self, PeerAnswer, PeerQuery, positions_of};
 use super::topics::Survey;
-use super::{Mirrors, failure, groups, status};
+use super::{Mirrors, access, groups, status};
 
 const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
 const GROUPS_INTERVAL: Duration = Duration::from_secs(5);
@@ -264,26 +262,11 @@ async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec
     let is_needed = !definition.is_halted || topics.iter().any(|it| it.state.stage.copies());
     let mut problems = Vec::new();
     if is_needed {
-        let mut survey = Survey::of(shard, client, &definition, false).await?;
+        let mut survey = Survey::of(shard, client, &definition, None, false).await?;
+        // The source's denials must be in force before the records of a new topic arrive.
+        problems = Box::pin(access::follow(shard, client, &definition)).await;
         survey.apply(shard, client, &definition, None).await;
-        problems = survey.problems;
-    }
-    if let Some((owner, address)) = definition.owner.filter(|_| !definition.is_halted) {
-        let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
-        let plan = AccessPlan::of(shard, client, &owner).await;
-        // A cut-over revokes Write at the source after draining, so this check follows the read.
-        if !is_cutting_over(shard, &client.name) {
-            let warnings = plan.report().warnings;
-            let applied = plan
-                .apply(shard, &as_broker(shard), (&owner, address))
-                .await;
-            problems.extend(
-                applied
-                    .err()
-                    .map(|it| format!("ACLs and quotas are not copied: {}", it.message)),
-            );
-            problems.extend(warnings);
-        }
+        problems.splice(..0, survey.problems);
     }
     // A source that has been retired is no problem.
     topics.retain(|it| it.state.stage == MirrorStage::Promoted);
@@ -298,13 +281,6 @@ async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec
         problems.extend(grown);
     }
     Ok(problems)
-}
-
-/// Returns whether some topic of the mirror is draining, sealing or promoted.
-pub(super) fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
-    topics_of(shard, mirror, None)
-        .iter()
-        .any(|it| it.state.stage == MirrorStage::Draining || it.state.stage.is_sealed())
 }
 
 /// Returns the problems, or `None` if there is nothing to copy.
@@ -327,11 +303,14 @@ async fn copy_groups(
     )
     .await?;
     problems.extend(copies.into_iter().filter_map(|it| {
-        Some(format!(
-            "group `{}` is not copied: {}",
-            visible(&it.group, 300),
-            it.failure?
-        ))
+        let name = visible(&it.group, 300);
+        match (it.failure, it.outdated) {
+            (Some(why), _) => Some(format!("group `{name}` is not copied: {why}")),
+            (None, 0) => None,
+            (None, _) => Some(format!(
+                "group `{name}` is in use in this cluster, and some of its offsets are behind the source's"
+            )),
+        }
     }));
     Ok(Some(problems))
 }

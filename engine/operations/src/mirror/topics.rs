@@ -10,7 +10,7 @@ use millrace_kafka::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use millrace_latency::words::visible;
-use millrace_mirror::{SourceSettings, exclusion};
+use millrace_mirror::{Pattern, SourceSettings, exclusion};
 use millrace_model::{LeaderEpoch, MIRROR_STATE, MirrorStage, MirrorState, TopicId, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -50,25 +50,20 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Reads the source's topics. With `adopts`, a local topic of the same name is no obstacle.
+    /// Reads the source's topics that match `only`. With `adopts`, a local topic of the same name
+    /// is no obstacle.
     pub(super) async fn of(
         shard: &Rc<Shard>,
         client: &mut SourceClient,
         definition: &Definition,
+        only: Option<&Pattern>,
         adopts: bool,
     ) -> Result<Self, Refusal> {
-        let mut survey = Self {
-            metadata: client.metadata(shard, None).await?,
-            settings: BTreeMap::new(),
-            adopted: Vec::new(),
-            problems: Vec::new(),
-            notes: Vec::new(),
-        };
+        let mut survey = Self::new(client.metadata(shard, None).await?);
+        let is_wanted = |name: &str| only.is_none_or(|it| it.matches(name));
+        survey.metadata.topics.retain(|name, _| is_wanted(name));
         survey.select(shard, &client.name, definition, adopts)?;
-        let names = Vec::from_iter(survey.metadata.topics.keys().cloned());
-        for names in names.chunks(TOPICS_PER_REQUEST) {
-            survey.read_settings(shard, client, names).await?;
-        }
+        survey.read_all_settings(shard, client).await?;
         for (name, source) in &survey.metadata.topics {
             let local = shard.metadata().cluster().topic_named(name).cloned();
             if let Some(local) = local.filter(|it| it.mirror_stage().is_none()) {
@@ -89,6 +84,42 @@ impl Survey {
             .topics
             .retain(|name, _| settings.contains_key(name));
         Ok(survey)
+    }
+
+    /// Checks that the topics in `metadata` could be created here, if their names were free.
+    pub(super) async fn check_creation(
+        shard: &Rc<Shard>,
+        client: &mut SourceClient,
+        definition: &Definition,
+        metadata: SourceMetadata,
+    ) -> Result<(), Refusal> {
+        let mut survey = Self::new(metadata);
+        survey.read_all_settings(shard, client).await?;
+        survey.first_problem()?;
+        for (name, source) in &survey.metadata.topics {
+            let omitted = || failure(format!("the source omits the settings of `{name}`"));
+            let topic = TopicCopy {
+                shard,
+                name,
+                source,
+                settings: survey.settings.get(name).ok_or_else(omitted)?,
+            };
+            let (cluster, partitions) = (shard.metadata().cluster(), topic.partitions());
+            let placed = cluster.place(
+                TopicId::default(),
+                partitions,
+                replication(shard, definition),
+            );
+            drop(cluster);
+            let checked = placed.and(topic.overrides(definition));
+            checked.map_err(|error| failure(format!("topic `{name}`: {}", error.message)))?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a topic should be copied and is not.
+    pub(super) fn first_problem(&self) -> Result<(), Refusal> {
+        self.problems.first().map_or(Ok(()), |it| Err(failure(it)))
     }
 
     /// Applies the differences, until `deadline` if there is one.
@@ -137,6 +168,16 @@ impl Survey {
         }
     }
 
+    fn new(metadata: SourceMetadata) -> Self {
+        Self {
+            metadata,
+            settings: BTreeMap::new(),
+            adopted: Vec::new(),
+            problems: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
     fn select(
         &mut self,
         shard: &Shard,
@@ -150,7 +191,7 @@ impl Survey {
         self.metadata.topics.retain(|name, source| {
             let local = cluster.topic_named(name);
             let state = local.and_then(ClusterTopic::mirror);
-            if let Some(state) = state.filter(|it| it.mirror == mirror)
+            if let Some(state) = state.filter(|it| it.mirror == mirror && !definition.is_earlier(it))
                 && !(adopts && state.stage == MirrorStage::Promoted)
             {
                 let is_same = [source.topic_id, Default::default()].contains(&state.source_id);
@@ -175,6 +216,18 @@ impl Survey {
             self.problems.extend(obstacle.iter().map(|it| describe(&it.message)));
             obstacle.is_none()
         });
+        Ok(())
+    }
+
+    async fn read_all_settings(
+        &mut self,
+        shard: &Shard,
+        client: &mut SourceClient,
+    ) -> Result<(), Refusal> {
+        let names = Vec::from_iter(self.metadata.topics.keys().cloned());
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            self.read_settings(shard, client, names).await?;
+        }
         Ok(())
     }
 
@@ -225,23 +278,28 @@ struct TopicCopy<'a> {
 }
 
 impl TopicCopy<'_> {
-    async fn create(&self, mirror: &str, definition: &Definition) -> Result<(), Refusal> {
+    /// Returns the settings of a new local topic.
+    fn overrides(&self, definition: &Definition) -> Result<Vec<(String, String)>, Refusal> {
         let (shard, local) = (self.shard, &definition.selection.settings);
         let mut overrides = [self.settings, local].concat();
         let settings = TopicSettings::resolve(&shard.metadata().defaults(), &overrides);
         let settings = settings.map_err(|error| failure(error.to_string()))?;
         let names = local.iter().map(|(name, _)| name);
         overrides.extend(tiering_settings::check(shard, self.name, names, &settings)?);
+        Ok(overrides)
+    }
+
+    async fn create(&self, mirror: &str, definition: &Definition) -> Result<(), Refusal> {
+        let (shard, mut overrides) = (self.shard, self.overrides(definition)?);
         overrides.push((
             MIRROR_STATE.to_owned(),
             self.new_state(mirror, LeaderEpoch(0)),
         ));
-        let replication = definition.selection.replication;
         let request = ClusterRequest::CreateTopic {
             name: self.name.to_owned(),
             id: random_topic_id().map_err(|error| failure(error.to_string()))?,
             partitions: self.partitions(),
-            replication: replication.map_or_else(|| default_replication(shard), usize::from),
+            replication: replication(shard, definition),
             overrides,
             internal: false,
         };
@@ -321,6 +379,11 @@ impl TopicCopy<'_> {
     fn partitions(&self) -> u32 {
         u32::try_from(self.source.partitions.len()).unwrap_or(u32::MAX)
     }
+}
+
+fn replication(shard: &Shard, definition: &Definition) -> usize {
+    let chosen = definition.selection.replication;
+    chosen.map_or_else(|| default_replication(shard), usize::from)
 }
 
 /// Checks that the source's topic is a promoted mirror of `local`, and has copied all its records.

@@ -154,6 +154,12 @@ pub struct TopicStatus {
     pub lag: Option<u64>,
     /// The longest time since a partition was caught up.
     pub lag_ms: u64,
+    /// Whether a partition may never have been caught up, and so lacks older records too.
+    #[serde(default)]
+    pub is_first_copy: bool,
+    /// The source's partitions that this cluster lacks.
+    #[serde(default)]
+    pub missing_partitions: u32,
     /// The partitions whose last batch could not be compared when their copy continued.
     pub unverified: u32,
     /// The offsets that the source deleted before the current leaders copied them.
@@ -175,6 +181,9 @@ pub struct Promotion {
     pub is_sealed: bool,
     /// The groups that still have members at the source.
     pub active_groups: Vec<String>,
+    /// The groups with [outdated](GroupCopy::outdated) offsets.
+    #[serde(default)]
+    pub outdated_groups: Vec<String>,
 }
 
 /// The result of copying a group's offsets.
@@ -190,6 +199,9 @@ pub struct GroupCopy {
     pub pending: usize,
     /// How many of them were not replaced, because the group has made progress in this cluster.
     pub kept: usize,
+    /// How many of those are missing here or below the source's.
+    #[serde(default)]
+    pub outdated: usize,
     /// Whether the group has members at the source.
     pub is_active_at_source: bool,
     /// Why nothing was copied.

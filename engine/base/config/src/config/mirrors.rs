@@ -88,6 +88,9 @@ impl ClientSettings {
     }
 }
 
+/// The first words of the settings of Kafka clients.
+const SETTING_PREFIXES: &str = "acks allow api auto basic batch bootstrap broker buffer client compression connections default delivery enable fetch group heartbeat isolation key linger max message metadata partition receive reconnect request retries retry sasl schema security send session socket ssl transaction transactional value";
+
 /// The settings of a file that have not been used yet.
 struct ClientFile<'a> {
     entries: BTreeMap<String, String>,
@@ -104,18 +107,31 @@ impl ClientFile<'_> {
             "SASL_SSL" => (true, true),
             _ => Err("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?,
         };
-        // A line of a password that lacks its backslash also looks like a setting.
-        let is_name = |name: &String| {
-            let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'.';
-            name == "acks" || name.contains('.') && name.bytes().all(is_allowed)
-        };
         Ok(ClientSettings {
             bootstrap: self.bootstrap()?,
             client_id: self.take("client.id").unwrap_or("millrace-mirror".into()),
             tls: has_tls.then(|| self.tls()).transpose()?,
             credentials: has_sasl.then(|| self.credentials()).transpose()?,
-            unused: self.entries.into_keys().filter(is_name).collect(),
+            unused: self.unused(),
         })
+    }
+
+    /// Names the remaining settings. A line of a password that lacks its backslash also looks like
+    /// a setting, so unfamiliar names are only counted.
+    fn unused(self) -> Vec<String> {
+        let is_familiar = |name: &String| {
+            let first = name.split(['.', '_']).next().unwrap_or_default();
+            let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"._".contains(&it);
+            name.bytes().all(is_allowed)
+                && SETTING_PREFIXES
+                    .split(' ')
+                    .any(|it| it.eq_ignore_ascii_case(first))
+        };
+        let (mut names, others): (Vec<_>, _) = self.entries.into_keys().partition(is_familiar);
+        if !others.is_empty() {
+            names.push(format!("{} with an unknown name", others.len()));
+        }
+        names
     }
 
     fn bootstrap(&mut self) -> Result<Vec<(String, u16)>, &'static str> {
@@ -205,10 +221,19 @@ impl ClientFile<'_> {
                 let option = |name| modules.first()?.option(name).cloned();
                 (option("username"), option("password"))
             }
-            None => (
-                self.password("sasl.username"),
-                self.password("sasl.password"),
-            ),
+            None => {
+                let (user, password) = (
+                    self.password("sasl.username"),
+                    self.password("sasl.password"),
+                );
+                // A password can begin and end with a quote, so only the user name shows the style.
+                let is_quoted = |it: &Password| properties::unquoted(it.expose()) != it.expose();
+                let unquote = |it: Password| Password::new(properties::unquoted(it.expose()));
+                match user.as_ref().is_some_and(is_quoted) {
+                    true => (user.map(unquote), password.map(unquote)),
+                    false => (user, password),
+                }
+            }
         };
         let (user, password) = user.zip(password).ok_or(
             "SASL needs a username and a password in sasl.jaas.config, or sasl.username and sasl.password",
@@ -255,14 +280,18 @@ mod tests {
 
     #[test]
     fn files_of_java_and_librdkafka_give_the_same_credentials() {
-        let common = "bootstrap.servers = SASL_PLAINTEXT://a:1, [::1]:2 \nsecurity.protocol=sasl_plaintext\nsession.timeout.ms=1\n";
+        let common = "bootstrap.servers = SASL_PLAINTEXT://a:1, [::1]:2 \nsecurity.protocol=sasl_plaintext\nsession.timeout.ms=1\nSSL_ca=a\nhunter.old1\n";
         for login in [
             "sasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\n  username='ann' \\\n  password=\"p=w\";",
             "sasl.mechanisms=scram-sha-256\nsasl.username=ann\nsasl.password=p=w",
+            "sasl.mechanisms=scram-sha-256\nsasl.username=\"ann\"\nsasl.password=\"p=w\"",
         ] {
             let settings = parse(&format!("{common}{login}")).unwrap();
             assert_eq!(settings.bootstrap, [("a".into(), 1), ("::1".into(), 2)]);
-            assert_eq!(settings.unused, ["session.timeout.ms"]);
+            assert_eq!(
+                settings.unused,
+                ["SSL_ca", "session.timeout.ms", "1 with an unknown name"]
+            );
             let credentials = settings.credentials.unwrap();
             assert_eq!(credentials.mechanism(), "SCRAM-SHA-256");
             assert_eq!(credentials.user, "ann");

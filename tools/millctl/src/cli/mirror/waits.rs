@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_console::mirror::{GroupCopy, MirrorAction, MirrorStatus, Promotion, Verification};
+use millrace_console::mirror::{
+    GroupCopy, MirrorAction, MirrorStatus, Promotion, TopicStatus, Verification,
+};
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -66,6 +68,11 @@ impl Mirror<'_> {
                         "group {group:?} still has members at the source; its later commits are not copied"
                     ));
                 }
+                for group in &promotion.outdated_groups {
+                    note(&format!(
+                        "group {group:?} is in use in this cluster, and keeps offsets that are behind the source's; its other consumers may repeat or skip records"
+                    ));
+                }
                 return self.until_promoted(output).await;
             }
             let ends = promotion.source_ends;
@@ -99,11 +106,17 @@ impl Mirror<'_> {
     pub(super) async fn fail_over(&self, output: &Output) -> Result<(), Failure> {
         let before = self.status().await?;
         self.send::<()>(MirrorAction::Failover).await?;
-        for topic in before.topics.iter().filter(|it| it.lag_ms > 0) {
+        for topic in &before.topics {
             let (name, age) = (&topic.topic, report::time(topic.lag_ms));
-            note(&format!(
-                "topic {name} may lack the records of the last {age}"
-            ));
+            if topic.is_first_copy {
+                note(&format!(
+                    "topic {name} may lack records of any age, because its first copy may not have finished"
+                ));
+            } else if topic.lag_ms > 0 {
+                note(&format!(
+                    "topic {name} may lack the records of the last {age}"
+                ));
+            }
         }
         self.until_promoted(output).await
     }
@@ -169,45 +182,76 @@ impl Mirror<'_> {
 
     pub(super) async fn verify(&self, output: &Output) -> Result<(), Failure> {
         let (mut results, mut noted_at) = (Vec::new(), Instant::now());
-        for status in self.status().await?.topics {
-            let mut result = TopicVerification {
-                topic: status.topic,
-                ..TopicVerification::default()
-            };
-            for partition in 0..status.partitions {
-                let mut next = Some(0);
-                while let Some(from) = next {
-                    let topic = result.topic.clone();
-                    if noted_at.elapsed() > Duration::from_secs(5) {
-                        note(&format!("comparing {topic}-{partition} from offset {from}"));
-                        noted_at = Instant::now();
+        let topics = self.status().await?.topics;
+        let has_source = topics.iter().any(|it| it.lag.is_some());
+        let mut last_failure = None;
+        for status in topics {
+            match self.verify_topic(&status, &mut noted_at).await {
+                Ok(result) => results.push(result),
+                Err(mut failure) => {
+                    failure.message = format!("topic {}: {}", status.topic, failure.message);
+                    if !has_source {
+                        return Err(failure);
                     }
-                    let part: Verification = self
-                        .send(MirrorAction::Verify {
-                            topic,
-                            partition,
-                            from,
-                        })
-                        .await?;
-                    result.equal += part.equal;
-                    result.compacted += part.compacted;
-                    result.lag += part.next.map_or(part.lag, |_| 0);
-                    let difference = part
-                        .difference
-                        .map(|it| format!("partition {partition} at offset {it}"));
-                    result.differences.extend(difference);
-                    next = part.next;
+                    if let Some(earlier) = last_failure.replace(failure) {
+                        note(&earlier.message);
+                    }
                 }
             }
-            results.push(result);
         }
         output.result(&results, |it| report::verification(it))?;
         match results.iter().all(|it| it.differences.is_empty()) {
-            true => Ok(()),
-            false => Err(Failure::new(
-                Exit::Damage,
-                "the copy differs from its source",
-            )),
+            true => last_failure.map_or(Ok(()), Err),
+            false => {
+                last_failure.inspect(|it| note(&it.message));
+                Err(Failure::new(
+                    Exit::Damage,
+                    "the copy differs from its source",
+                ))
+            }
         }
+    }
+
+    async fn verify_topic(
+        &self,
+        status: &TopicStatus,
+        noted_at: &mut Instant,
+    ) -> Result<TopicVerification, Failure> {
+        let mut result = TopicVerification {
+            topic: status.topic.clone(),
+            ..TopicVerification::default()
+        };
+        for partition in 0..status.partitions {
+            let mut next = Some(0);
+            while let Some(from) = next {
+                let topic = result.topic.clone();
+                if noted_at.elapsed() > Duration::from_secs(5) {
+                    note(&format!("comparing {topic}-{partition} from offset {from}"));
+                    *noted_at = Instant::now();
+                }
+                let part: Verification = self
+                    .send(MirrorAction::Verify {
+                        topic,
+                        partition,
+                        from,
+                    })
+                    .await?;
+                result.equal += part.equal;
+                result.compacted += part.compacted;
+                result.lag += part.next.map_or(part.lag, |_| 0);
+                let difference = part
+                    .difference
+                    .map(|it| format!("partition {partition} at offset {it}"));
+                result.differences.extend(difference);
+                next = part.next;
+            }
+        }
+        if status.missing_partitions > 0 {
+            let first = status.partitions;
+            result
+                .differences
+                .push(format!("partition {first}, which only the source has"));
+        }
+        Ok(result)
     }
 }

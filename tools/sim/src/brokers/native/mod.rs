@@ -87,7 +87,12 @@ impl NativeLink {
                 answer => Ok(answer),
             }))
         };
-        within(RESPONSE_TIMEOUT, pending).await
+        let timeout = match request {
+            // A status waits for a source that does not respond.
+            Request::Mirror(_) => 3 * RESPONSE_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
+        };
+        within(timeout, pending).await
     }
 
     /// Opens a produce or consume stream.

@@ -229,6 +229,11 @@ impl Script {
             .end(&self.world, End::PowerLoss, &mut random);
     }
 
+    /// Freezes a broker.
+    pub fn pause(&self, broker: u32) {
+        self.world.pause(self.machine(broker).process);
+    }
+
     /// Shuts a broker down cleanly.
     pub fn stop(&self, broker: u32) {
         let (machine, mut random) = (self.machine(broker), fastrand::Rng::with_seed(self.seed));

@@ -1,5 +1,6 @@
 //! Mirrors a simulated cluster into another.
 
+mod commands;
 mod damage;
 mod faulty_source;
 mod histories;
@@ -99,15 +100,16 @@ impl Pair {
         self.until_status(|it| it.lag == Some(0) && it.problem.is_none())
     }
 
-    fn promote(&self) {
-        let mut seal_at = None;
+    fn promote(&self) -> Promotion {
+        let (mut seal_at, mut promotion) = (None, Promotion::default());
         self.target.until("the topic is sealed", || {
-            let promotion: Promotion = self.send(MirrorAction::Promote { seal_at });
+            promotion = self.send(MirrorAction::Promote { seal_at });
             seal_at = Some(promotion.source_ends).filter(|_| promotion.waiting.is_none());
             self.target.pass(SECOND / 10);
             promotion.is_sealed
         });
         self.until_status(|it| it.state == "promoted");
+        promotion
     }
 
     fn verify(&self) -> Verification {

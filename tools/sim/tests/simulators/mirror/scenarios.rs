@@ -10,7 +10,7 @@ use millrace_runtime::simulated::ProcessId;
 
 use super::*;
 
-fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
+pub(super) fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
     let pair = Pair::start(seed, settings, "");
     pair.source.produce(0..10);
     assert_eq!(pair.create(&[]).total.offsets, 10);
