@@ -5,7 +5,7 @@
 
 use super::Log;
 use super::salvage::READ_LEN;
-use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::position::Position;
 use crate::{Latch, ReadError};
 use millrace_model::{LeaderEpoch, Offset};
@@ -89,6 +89,25 @@ impl<D: Disk> Log<D> {
         Ok(Some(kept))
     }
 
+    /// Estimates the bytes that [`Log::set_aside`] would write.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the call can be repeated.
+    pub async fn set_aside_len(&self, from: Offset) -> Result<u64, DiskError> {
+        if !self.is_partly_recovered() {
+            return Ok(self.estimate_len(from..self.ack_end()));
+        }
+        let (disk, mut len) = (&self.shared.storage.disk, 0);
+        for base in self.files_from(from).await? {
+            len += disk
+                .open(&self.path(base), OpenMode::Read)
+                .await?
+                .len()
+                .await?;
+        }
+        Ok(len)
+    }
+
     /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
     /// recovery has stopped.
     ///
@@ -143,6 +162,13 @@ impl<D: Disk> Log<D> {
         matches!(self.latched(), Some(Latch::Damaged { .. }))
     }
 
+    /// Lists the segment files that can have records from `from` on.
+    async fn files_from(&self, from: Offset) -> Result<Vec<Offset>, DiskError> {
+        let mut files = self.segment_files().await?;
+        files.drain(..files.partition_point(|it| *it <= from).saturating_sub(1));
+        Ok(files)
+    }
+
     async fn write_set_aside(&self, file: &D::File, kept: SetAside) -> Result<(), DiskError> {
         let (mut at, mut pending) = (Position::ZERO, Vec::new());
         let mut write = async |frames: &[u8]| {
@@ -194,9 +220,7 @@ impl<D: Disk> Log<D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let files = self.segment_files().await?;
-        let first = files.partition_point(|it| *it <= from).saturating_sub(1);
-        for &base in &files[first..] {
+        for base in self.files_from(from).await? {
             let mut frames = self.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
                 if frame.header().next_offset() > from {

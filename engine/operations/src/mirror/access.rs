@@ -59,18 +59,22 @@ pub(super) async fn follow(
     let mut problems = Vec::new();
     let copy = async {
         let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
-        let plan = AccessPlan::of(shard, client, &owner).await;
-        let is_empty = plan.removes() && has_lost_topics(shard, client).await?;
+        let mut plan = AccessPlan::of(shard, client, &owner).await;
+        let lost = match plan.removes() {
+            true => lost_topic(shard, client).await?,
+            false => None,
+        };
         // A cut-over revokes Write at the source after draining, so this check follows the read.
         if is_cutting_over(shard, &client.name) {
             return Ok(());
         }
-        problems = plan.report().warnings;
-        if is_empty {
-            return Err(failure(
-                "the source has none of the mirror's topics, so it may have lost them too; `millctl mirror sync --access --yes` copies them once",
+        if let Some(topic) = lost {
+            plan.omit_removals();
+            problems.push(format!(
+                "no ACL or quota is removed here while the source lacks or has recreated `{topic}`, because it may have lost them too; `millctl mirror sync --access --yes` removes them"
             ));
         }
+        problems.extend(plan.report().warnings);
         plan.apply(shard, &as_broker(shard), (&owner, *address))
             .await
     };
@@ -90,13 +94,16 @@ pub(super) fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
     stages.any(|it| it == MirrorStage::Draining || it.is_sealed())
 }
 
-/// Returns whether the mirror has topics, and the source has none of them.
-async fn has_lost_topics(shard: &Shard, client: &mut SourceClient) -> Result<bool, Refusal> {
+/// Returns a topic of the mirror that the source no longer has.
+async fn lost_topic(shard: &Shard, client: &mut SourceClient) -> Result<Option<String>, Refusal> {
     let topics = topics_of(shard, &client.name, None);
     let names = topics.iter().map(|it| it.topic.name.to_string());
     let metadata = client.metadata(shard, Some(names.collect())).await?;
-    let is_lost = |it: &MirrorTopic| metadata.topic(&it.topic.name, it.state.source_id).is_err();
-    Ok(!topics.is_empty() && topics.iter().all(is_lost))
+    let is_lost = |it: &&MirrorTopic| metadata.topic(&it.topic.name, it.state.source_id).is_err();
+    Ok(topics
+        .iter()
+        .find(is_lost)
+        .map(|it| it.topic.name.to_string()))
 }
 
 impl AccessPlan {
@@ -171,6 +178,14 @@ impl AccessPlan {
     fn removes(&self) -> bool {
         let mut quotas = self.quotas.values().flatten();
         !self.remove.is_empty() || quotas.any(|it| it.amount.is_none())
+    }
+
+    fn omit_removals(&mut self) {
+        self.remove.clear();
+        self.quotas.retain(|_, changes| {
+            changes.retain(|it| it.amount.is_some());
+            !changes.is_empty()
+        });
     }
 
     fn refuse_lockout(

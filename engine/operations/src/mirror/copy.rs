@@ -59,6 +59,7 @@ pub(super) struct PartitionCopy {
     state: MirrorState,
     ended: Signal<()>,
     partition: RefCell<Weak<Partition>>,
+    /// Set while the partition waits for the source.
     link: RefCell<Weak<Link>>,
     /// The source's offsets in the last response that agreed with the local log.
     source: Cell<Option<SourceOffsets>>,
@@ -308,7 +309,6 @@ impl PartitionCopy {
         let mut subscription = source
             .subscribe(shard, (name, index), self.state.source_id)
             .await?;
-        self.link.replace(Rc::downgrade(&subscription.link));
         let failed = Rc::clone(&attempt.failed);
         let failed = async {
             let code = or(failed.wait(), partition.ended()).await;
@@ -397,7 +397,9 @@ impl<'a> Attempt<'a> {
     async fn step(&mut self, subscription: &mut Subscription) -> Result<(), Stop> {
         let (copy, offset) = (self.copy, self.cursor.fetch_offset());
         self.partition.room(1).await;
+        copy.link.replace(Rc::downgrade(&subscription.link));
         let fetched = subscription.fetch(offset).await;
+        copy.link.take();
         if let Some(time) = subscription.idle_until.filter(|_| copy.is_caught_up.get()) {
             copy.caught_up_at.set(time);
         }

@@ -49,6 +49,9 @@ pub(super) struct GroupOffsets {
     /// When the topic became a mirror.
     since_ms: i64,
     offsets: Vec<GroupOffset>,
+    /// Whether the sender understands [`PeerAnswer::Outdated`].
+    #[serde(default)]
+    pub(super) counts_outdated: bool,
 }
 
 impl GroupOffsets {
@@ -254,6 +257,7 @@ impl<'a> SourceGroup<'a> {
                     topic: topic.topic.name.to_string(),
                     since_ms: topic.state.since.0,
                     offsets: offsets.to_vec(),
+                    counts_outdated: true,
                 };
                 let kept = match self.is_share_group {
                     true => Box::pin(advance_share_group(shard, offsets)).await,

@@ -53,7 +53,7 @@ pub(super) enum PeerAnswer {
     Verification(Verification),
     /// The number of offsets that were not replaced.
     Kept(usize),
-    /// Replaces `Kept` if some offsets are outdated.
+    /// Replaces `Kept` if the sender understands it.
     Outdated(Kept),
     Supervision(Supervision),
     Groups(GroupsResult),
@@ -98,10 +98,12 @@ pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerAns
             let compare = move |shard| Box::pin(verify::compare_part(shard, log, Offset(from)));
             PeerAnswer::Verification(call_owner(shard, log, compare).await?)
         }
-        PeerQuery::CopyOffsets(offsets) => match groups::store(shard, offsets).await? {
-            Kept { count, outdated: 0 } => PeerAnswer::Kept(count),
-            kept => PeerAnswer::Outdated(kept),
-        },
+        PeerQuery::CopyOffsets(offsets) if offsets.counts_outdated => {
+            PeerAnswer::Outdated(groups::store(shard, offsets).await?)
+        }
+        PeerQuery::CopyOffsets(offsets) => {
+            PeerAnswer::Kept(groups::store(shard, offsets).await?.count)
+        }
         PeerQuery::CopyGroups(request) => {
             let copy = move |shard| -> ServiceFuture<'static, _> {
                 Box::pin(Supervisor::copy_groups(shard, request))

@@ -41,14 +41,25 @@ pub(super) async fn step(
             stopped.topic.name, stopped.state.cause
         )));
     }
-    // The source may have topics that the mirror has not added yet, also during a pause.
-    let is_open = !std::mem::take(&mut definition.is_halted) && only.is_none();
-    if is_open || !unsealed().is_empty() {
+    let is_halted = std::mem::take(&mut definition.is_halted);
+    // The source may have topics that the mirror has not added yet, unless it has been retired.
+    let is_open = !unsealed().is_empty()
+        || topics_of(shard, name, None).is_empty()
+        || only.is_none()
+            && !is_halted
+            && SourceEnds::promptly(shard, &mut client, &[]).await.is_ok();
+    if is_open {
         let drained = async {
             if seal_at.is_some() {
                 // The last topics, partitions and settings arrive now.
                 let mut survey =
                     Survey::of(shard, &mut client, &definition, only.as_ref(), false).await?;
+                // A paused mirror has not copied the ACLs of a new topic.
+                if let Some(topic) = survey.new_topic(shard).filter(|_| is_halted) {
+                    return Err(failure(format!(
+                        "the paused mirror lacks the source's topic `{topic}`"
+                    )));
+                }
                 survey.apply(shard, &mut client, &definition, None).await;
                 survey.first_problem()?;
             }

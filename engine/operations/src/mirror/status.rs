@@ -50,6 +50,19 @@ impl SourceEnds {
         Ok(Self { metadata, ends })
     }
 
+    /// Like [`Self::of`], but gives up before a command's request would.
+    pub(super) async fn promptly(
+        shard: &Shard,
+        client: &mut SourceClient,
+        topics: &[MirrorTopic],
+    ) -> Result<Self, Refusal> {
+        let late = async {
+            sleep(SOURCE_TIMEOUT).await;
+            Err(failure("the source does not respond"))
+        };
+        or(Self::of(shard, client, topics), late).await
+    }
+
     pub(super) fn end(&self, topic: &MirrorTopic, log: LogId) -> Option<u64> {
         let partition = (Arc::clone(&topic.topic.name), log.partition.0.cast_signed());
         self.ends.get(&partition).map(|it| it.0)
@@ -140,12 +153,8 @@ pub(super) async fn page(
         ..MirrorStatus::default()
     };
     topics.truncate(PAGE_LEN);
-    let late = async {
-        sleep(SOURCE_TIMEOUT).await;
-        Err(failure("the source does not respond"))
-    };
     let mut client = SourceClient::new(name);
-    let source = or(SourceEnds::of(shard, &mut client, &topics), late).await;
+    let source = SourceEnds::promptly(shard, &mut client, &topics).await;
     let source = source.inspect_err(|it| status.problems.push(it.message.clone()));
     let (source, positions) = (
         source.unwrap_or_default(),

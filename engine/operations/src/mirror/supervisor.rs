@@ -221,17 +221,10 @@ impl Supervised {
             let turn = self.group_turn.acquire(1).await;
             let result = copy_groups(shard, &mut client).await;
             drop(turn);
-            if result
-                .as_ref()
-                .is_ok_and(|it| it.as_ref().is_some_and(Vec::is_empty))
-            {
+            if matches!(result, Ok((true, _))) {
                 self.groups_copied_at.set(Some(started_at));
             }
-            publish(
-                name,
-                &self.group_problems,
-                result.map(Option::unwrap_or_default),
-            );
+            publish(name, &self.group_problems, result.map(|(_, it)| it));
             sleep(GROUPS_INTERVAL).await;
         }
     }
@@ -283,15 +276,15 @@ async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec
     Ok(problems)
 }
 
-/// Returns the problems, or `None` if there is nothing to copy.
+/// Returns whether all groups were copied, and the problems.
 async fn copy_groups(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
-) -> Result<Option<Vec<String>>, Refusal> {
+) -> Result<(bool, Vec<String>), Refusal> {
     let selected = Definition::of(shard, &client.name)?.selection.groups;
     let topics = topics_of(shard, &client.name, None);
     if selected.is_empty() || !topics.iter().any(|it| it.state.stage.copies()) {
-        return Ok(None);
+        return Ok((false, Vec::new()));
     }
     let (selected, mut problems) = (pattern(&selected)?, Vec::new());
     let copies = groups::copy(
@@ -302,6 +295,7 @@ async fn copy_groups(
         &mut problems,
     )
     .await?;
+    let is_complete = problems.is_empty() && copies.iter().all(|it| it.failure.is_none());
     problems.extend(copies.into_iter().filter_map(|it| {
         let name = visible(&it.group, 300);
         match (it.failure, it.outdated) {
@@ -312,7 +306,7 @@ async fn copy_groups(
             )),
         }
     }));
-    Ok(Some(problems))
+    Ok((is_complete, problems))
 }
 
 /// Replaces the problems of a task, and logs the first if it is new.

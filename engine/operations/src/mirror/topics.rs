@@ -117,6 +117,14 @@ impl Survey {
         Ok(())
     }
 
+    /// Returns a topic that [`Self::apply`] would create.
+    pub(super) fn new_topic(&self, shard: &Shard) -> Option<&String> {
+        let cluster = shard.metadata().cluster();
+        self.settings
+            .keys()
+            .find(|it| cluster.topic_named(it).is_none())
+    }
+
     /// Fails if a topic should be copied and is not.
     pub(super) fn first_problem(&self) -> Result<(), Refusal> {
         self.problems.first().map_or(Ok(()), |it| Err(failure(it)))

@@ -152,7 +152,7 @@ impl Partition {
         from: Offset,
         is_committed: bool,
     ) -> Result<(), ChangeError> {
-        let len = self.log.estimate_len(from..self.log.ack_end());
+        let len = self.log.set_aside_len(from).await?;
         let kept = match self.directory().state().space() {
             // An attempt would fill the disk for the other logs.
             Some(space) if space.usable < len => Err(Latch::Full.into()),

@@ -216,14 +216,15 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
         return None;
     }
     let own = |id| {
-        let (position, epochs) = shard
+        let partition = shard
             .open_partition(id)
-            .filter(|it| it.is_candidate(epoch))?
-            .position();
+            .filter(|it| it.is_candidate(epoch))?;
+        let (position, epochs) = partition.position();
         Some(OwnLog {
             id,
             position,
             epochs,
+            deleted_epoch: partition.last_deleted_epoch(),
         })
     };
     shard

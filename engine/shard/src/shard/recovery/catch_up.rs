@@ -32,6 +32,8 @@ pub(super) struct OwnLog {
     pub(super) id: LogId,
     pub(super) position: Position,
     pub(super) epochs: LeaderEpochs,
+    /// The epoch that the log reports to other candidates if all its records are deleted.
+    pub(super) deleted_epoch: Option<LeaderEpoch>,
 }
 
 /// Another replica that has described its logs, in the order of the candidate's.
@@ -98,6 +100,8 @@ impl Rival {
         own.iter()
             .zip(&self.logs)
             .filter(|(_, it)| it.last_epoch < Some(epoch))
+            // Such a replica would hand the leadership back.
+            .filter(|(own, it)| it.last_epoch.is_none() || it.last_epoch >= own.deleted_epoch)
             .find_map(|(own, other)| {
                 let end = own.position.end;
                 // A copy of compacted records may lack the tombstones of the candidate's keys.

@@ -246,7 +246,10 @@ impl Mirror<'_> {
                 next = part.next;
             }
         }
-        if status.missing_partitions > 0 {
+        if status.missing_partitions > 0 && ["mirroring", "draining"].contains(&&*status.state) {
+            // The mirror is about to add them.
+            result.lag = result.lag.max(status.lag.unwrap_or(0));
+        } else if status.missing_partitions > 0 {
             let first = status.partitions;
             result
                 .differences

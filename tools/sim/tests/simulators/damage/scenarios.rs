@@ -144,6 +144,40 @@ fn a_rolled_back_leader_adopts_a_log_that_starts_at_or_after_its_end() {
 }
 
 #[test]
+fn an_emptied_log_leads_beside_an_older_one_that_has_diverged() {
+    let settings = [
+        ("remote.storage.enable", "false"),
+        ("min.insync.replicas", "2"),
+    ];
+    let of_broker = "auto.replica.rebalance.enable = false";
+    let script = Script::start_with_voters(1, 1, &[3, 2], &settings, of_broker);
+    script.produce(0..10);
+    let shorter = files::snapshot(&script.disk(3));
+    let restore = |broker, older: &_| {
+        let (disk, target) = (script.disk(broker), Target::WholeDisk);
+        assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
+    };
+    let behind = files::snapshot(&script.disk(2));
+    script.produce(10..40);
+    let diverged = files::snapshot(&script.disk(3));
+    // Both disks lose those records, and a later epoch reuses some of their offsets.
+    [2, 3].iter().for_each(|it| script.crash(*it));
+    restore(2, &behind);
+    restore(3, &shorter);
+    [2, 3].iter().for_each(|it| script.restart(*it));
+    assert_eq!(script.produce(40..50), 10);
+    let leader = script.metadata().state.leader.unwrap();
+    assert_eq!(script.delete_records(leader.0, 20), ErrorCode::None);
+    script.pass(Duration::from_secs(1));
+    [2, 3].iter().for_each(|it| script.stop(*it));
+    restore(3, &diverged);
+    [2, 3].iter().for_each(|it| script.restart(*it));
+    assert_eq!(script.produce(50..60), 20);
+    script.until_in_sync(&[3, 2]);
+    assert_eq!(script.read(3, 20..30), Vec::from_iter(50..60));
+}
+
+#[test]
 fn a_rolled_back_leader_waits_for_the_repair_of_the_other_replicas() {
     let mut cluster = stopped(Topic::Plain, "2");
     assert!(cluster.damage(3, Target::WholeDisk, Damage::Older));

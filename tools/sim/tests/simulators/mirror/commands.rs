@@ -92,7 +92,7 @@ fn access_rules_arrive_first_and_outlast_a_source_that_is_empty() {
     set_quota(source, true);
     target.pass(40 * SECOND);
     assert!(has_quota(target));
-    assert!(problems(&pair).contains("none of the mirror's topics"));
+    assert!(problems(&pair).contains("no ACL or quota is removed"));
 }
 
 #[test]
@@ -117,6 +117,11 @@ fn a_promotion_adds_the_topics_that_the_mirror_has_not_seen() {
     assert_eq!(pair.create(&[]).topic_count, 0);
     source.create_topic(&[2, 3, 4], &[]);
     source.produce(0..10);
+    pair.send::<()>(MirrorAction::Pause);
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(0) });
+    assert!(promotion.waiting.unwrap().contains("paused"));
+    pair.send::<()>(MirrorAction::Resume);
+    assert_eq!(pair.status().topic, "");
     pair.promote();
     assert_eq!(target.read(leader(target), 0..10), Vec::from_iter(0..10));
 }
