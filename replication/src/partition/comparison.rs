@@ -8,6 +8,9 @@
 //!
 //! A later epoch on an ineligible replica proves nothing: a leader can commit records of an earlier
 //! epoch without writing one of its own.
+//!
+//! **Invariant:** handovers form no cycle, even among logs that contradict each other. A log that ends
+//! below a known log start offset is never adopted, and the others are ordered by epoch and end.
 
 use millrace_model::{EpochStart, LeaderEpoch, LeaderEpochs, Offset};
 
@@ -22,6 +25,24 @@ pub struct OtherLog {
     pub shared: Option<EpochStart>,
     /// Whether the metadata lists the replica as in sync or eligible.
     pub is_eligible: bool,
+}
+
+/// The log of the replica that has been elected.
+#[derive(Clone, Copy, Debug)]
+pub struct CandidateLog<'a> {
+    /// Its offsets and its last epoch.
+    pub position: Position,
+    /// The epochs of its records.
+    pub epochs: &'a LeaderEpochs,
+    /// The epoch that it reports to other candidates if all its records are deleted.
+    pub deleted_epoch: Option<LeaderEpoch>,
+}
+
+impl CandidateLog<'_> {
+    fn rank(&self) -> (Option<LeaderEpoch>, Offset) {
+        let epoch = self.position.last_epoch.or(self.deleted_epoch);
+        (epoch, self.position.end)
+    }
 }
 
 /// The next step towards a better log.
@@ -62,24 +83,32 @@ impl OtherLog {
         }
     }
 
-    /// Returns the next step for the log at `own`, or `None` if this log is no better.
+    /// Returns the next step for the candidate, or `None` if this log is no better. `highest_start` is
+    /// the highest log start offset of the candidate and the eligible replicas.
     #[must_use]
-    pub fn catch_up(&self, own: Position, epochs: &LeaderEpochs) -> Option<CatchUp> {
-        let other = self.position;
-        let is_later = (other.last_epoch, other.end) > (own.last_epoch, own.end);
+    pub fn catch_up(&self, candidate: CandidateLog<'_>, highest_start: Offset) -> Option<CatchUp> {
+        let (own, other) = (candidate.position, self.position);
+        let is_later = self.rank() > candidate.rank();
         // Only committed records are deleted or evicted.
+        if other.end < highest_start {
+            return None;
+        }
         if other.log_start > own.end && (is_later || self.is_eligible) {
             return Some(CatchUp::HandOver);
+        }
+        if !is_later {
+            return None;
         }
         if self.contains(own) {
             return (other.end > own.end).then_some(CatchUp::Append);
         }
-        if is_later && other.log_start == own.end {
+        if other.log_start == own.end {
             return Some(CatchUp::HandOver);
         }
-        if !is_later || !self.is_eligible || own.last_epoch.is_none() {
+        if !self.is_eligible || own.last_epoch.is_none() {
             return None;
         }
+        let epochs = candidate.epochs;
         let common_end = |it: EpochStart| it.start.min(epochs.end_offset_for(it.epoch, own.end).1);
         let common = self.shared.map_or(Offset::ZERO, common_end);
         let start = own.log_start.max(other.log_start);
@@ -90,26 +119,116 @@ impl OtherLog {
             },
         )
     }
+
+    /// Returns false if this replica, once elected, would certainly not hand over to the candidate.
+    #[must_use]
+    pub fn may_hand_back(&self, candidate: CandidateLog<'_>) -> bool {
+        let (own, other) = (candidate.position, self.position);
+        let shared = Self::shared_end(candidate.epochs, own.end, other.last_epoch);
+        let is_prefix =
+            shared.is_some_and(|it| Some(it.epoch) == other.last_epoch && it.start >= other.end);
+        other.end < own.log_start
+            || candidate.rank() > self.rank() && other.log_start < other.end && !is_prefix
+    }
+
+    fn rank(&self) -> (Option<LeaderEpoch>, Offset) {
+        (self.position.last_epoch, self.position.end)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Parses a log with one digit for the epoch of each record, and `-` for a deleted one.
-    fn log(text: &str) -> (Position, LeaderEpochs) {
-        let mut epochs = LeaderEpochs::default();
-        for (offset, epoch) in (0..).zip(text.chars()) {
-            if let Some(epoch) = epoch.to_digit(10) {
-                epochs.assign(LeaderEpoch(epoch), Offset(offset));
+    struct TestLog {
+        text: String,
+        position: Position,
+        epochs: LeaderEpochs,
+        deleted_epoch: Option<LeaderEpoch>,
+    }
+
+    impl TestLog {
+        /// Parses a log with one digit for the epoch of each record, and `-` for a deleted one. The
+        /// epoch of the last deleted record may follow a slash.
+        fn parse(text: &str) -> Self {
+            let (records, deleted) = text.split_once('/').unwrap_or((text, ""));
+            let mut epochs = LeaderEpochs::default();
+            for (offset, epoch) in (0..).zip(records.chars()) {
+                if let Some(epoch) = epoch.to_digit(10) {
+                    epochs.assign(LeaderEpoch(epoch), Offset(offset));
+                }
+            }
+            let position = Position {
+                end: Offset(records.len() as u64),
+                last_epoch: epochs.latest(),
+                log_start: Offset(records.matches('-').count() as u64),
+            };
+            Self {
+                text: text.to_owned(),
+                position,
+                epochs,
+                deleted_epoch: deleted.parse().ok().map(LeaderEpoch),
             }
         }
-        let position = Position {
-            end: Offset(text.len() as u64),
-            last_epoch: epochs.latest(),
-            log_start: Offset(text.matches('-').count() as u64),
-        };
-        (position, epochs)
+
+        /// Returns all logs of up to four records in three epochs.
+        fn all() -> Vec<Self> {
+            let mut texts = Vec::new();
+            for counts in 0..625 {
+                let runs = ["-", "1", "2", "3"].into_iter().zip([1, 5, 25, 125]);
+                let text = String::from_iter(runs.map(|(it, unit)| it.repeat(counts / unit % 5)));
+                if text.ends_with('-') {
+                    texts.extend((1..=3).map(|epoch| format!("{text}/{epoch}")));
+                }
+                texts.push(text);
+            }
+            let logs = texts.iter().map(|it| Self::parse(it));
+            logs.filter(|it| it.position.end <= Offset(4)).collect()
+        }
+
+        fn as_candidate(&self) -> CandidateLog<'_> {
+            CandidateLog {
+                position: self.position,
+                epochs: &self.epochs,
+                deleted_epoch: self.deleted_epoch,
+            }
+        }
+
+        fn described_to(&self, own: &Self, is_eligible: bool) -> OtherLog {
+            let (mut position, last) = (self.position, own.position.last_epoch);
+            position.last_epoch = self.as_candidate().rank().0;
+            OtherLog {
+                position,
+                shared: OtherLog::shared_end(&self.epochs, position.end, last),
+                is_eligible,
+            }
+        }
+
+        fn hands_over_to(&self, other: &Self, highest_start: Offset) -> bool {
+            let other = other.described_to(self, true);
+            other.catch_up(self.as_candidate(), highest_start) == Some(CatchUp::HandOver)
+        }
+    }
+
+    #[test]
+    fn handovers_among_two_or_three_replicas_form_no_cycle() {
+        let logs = TestLog::all();
+        let pairs = logs.iter().flat_map(|a| logs.iter().map(move |b| (a, b)));
+        for (a, b) in pairs {
+            let start = a.position.log_start.max(b.position.log_start);
+            if !a.hands_over_to(b, start) {
+                continue;
+            }
+            assert!(!b.hands_over_to(a, start), "{} and {}", a.text, b.text);
+            let is_expected = a.described_to(b, true).may_hand_back(b.as_candidate());
+            assert!(is_expected, "{} and {}", a.text, b.text);
+            for c in &logs {
+                let start = start.max(c.position.log_start);
+                let steps = [(a, b), (b, c), (c, a)];
+                let is_cycle = steps.iter().all(|(from, to)| from.hands_over_to(to, start));
+                assert!(!is_cycle, "{}, {} and {}", a.text, b.text, c.text);
+            }
+        }
     }
 
     #[test]
@@ -136,16 +255,14 @@ mod tests {
             ("--", "--1", append, append),
             ("--", "111", append, None),
             ("--", "1", None, None),
+            ("---12", "13", None, None),
+            ("--/2", "111", None, None),
+            ("--/2", "---1", hand_over, None),
         ] {
-            let ((position, epochs), (theirs, their_epochs)) = (log(own), log(other));
+            let (ours, theirs) = (TestLog::parse(own), TestLog::parse(other));
             let step = |is_eligible| {
-                let shared = OtherLog::shared_end(&their_epochs, theirs.end, position.last_epoch);
-                OtherLog {
-                    position: theirs,
-                    shared,
-                    is_eligible,
-                }
-                .catch_up(position, &epochs)
+                let other = theirs.described_to(&ours, is_eligible);
+                other.catch_up(ours.as_candidate(), ours.position.log_start)
             };
             assert_eq!(
                 (step(true), step(false)),

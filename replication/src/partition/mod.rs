@@ -92,7 +92,7 @@ mod pull;
 mod replica;
 mod settings;
 
-pub use comparison::{CatchUp, OtherLog};
+pub use comparison::{CandidateLog, CatchUp, OtherLog};
 pub use departures::in_sync_floor;
 pub use effect::Effect;
 pub use expansion::Expansion;

@@ -58,8 +58,10 @@ pub(in crate::shard) struct Candidates {
 }
 
 /// The state of a candidate in one leader epoch.
-struct Election {
-    epoch: LeaderEpoch,
+pub(super) struct Election {
+    pub(super) epoch: LeaderEpoch,
+    /// Whether the candidate has found a better replica in an earlier epoch.
+    pub(super) is_repeated: bool,
     elected_at: Timestamp,
     /// The time of the first comparison, after the candidate's own logs were recovered.
     started_at: Cell<Option<Instant>>,
@@ -114,6 +116,7 @@ impl Candidates {
         {
             let election = Election {
                 epoch: state.leader_epoch,
+                is_repeated: self.unverified.borrow()[&log].is_some(),
                 elected_at: clock::timestamp(),
                 started_at: Cell::new(None),
                 awaited: RefCell::default(),
@@ -260,7 +263,9 @@ fn decide(
         }
     }
     rivals.sort_by_key(|it| !it.is_witness());
-    let plan = rivals.iter().find_map(|it| it.plan(own, election.epoch));
+    let plan = rivals
+        .iter()
+        .find_map(|it| it.plan(own, &election, &rivals));
     if let Some(plan) = &plan {
         this.unverified.borrow_mut().insert(log, Some(plan.broker));
     }

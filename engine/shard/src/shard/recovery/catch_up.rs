@@ -11,11 +11,12 @@ use millrace_model::{BrokerId, EpochStart, ErrorCode, LeaderEpoch, LeaderEpochs,
 use millrace_replication::cluster::{
     self, AlterPartition, Command, CommandResult, InSyncMember, LeaderRecovery, Resignation,
 };
-use millrace_replication::partition::{CatchUp, OtherLog, Position};
+use millrace_replication::partition::{CandidateLog, CatchUp, OtherLog, Position};
 use millrace_runtime::sleep;
 use millrace_storage::{CopyRequest, ReplicaRun};
 use millrace_wire::LogDescription;
 
+use super::candidates::Election;
 use super::requests::read;
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -63,6 +64,14 @@ pub(super) enum Outcome {
 }
 
 impl OwnLog {
+    fn as_candidate(&self) -> CandidateLog<'_> {
+        CandidateLog {
+            position: self.position,
+            epochs: &self.epochs,
+            deleted_epoch: self.deleted_epoch,
+        }
+    }
+
     /// Returns whether the other log's offsets mean the same records as in this one.
     fn continues(&self, other: &LogDescription) -> bool {
         let mut epochs = self.epochs.clone();
@@ -92,33 +101,41 @@ impl Rival {
         self.is_eligible && self.is_sound()
     }
 
-    /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
-    pub(super) fn plan(&self, own: &[OwnLog], epoch: LeaderEpoch) -> Option<Plan> {
+    /// Returns a step if one of the replica's logs is better than the candidate's. `all` are the
+    /// replicas that have responded.
+    pub(super) fn plan(&self, own: &[OwnLog], election: &Election, all: &[Self]) -> Option<Plan> {
         let contains_all = self.contains_all(own);
         let may_lead = self.is_witness() || self.is_sound() && contains_all;
-        // Records of a later epoch mean that this broker has been replaced.
-        own.iter()
-            .zip(&self.logs)
-            .filter(|(_, it)| it.last_epoch < Some(epoch))
-            // Such a replica would hand the leadership back.
-            .filter(|(own, it)| it.last_epoch.is_none() || it.last_epoch >= own.deleted_epoch)
-            .find_map(|(own, other)| {
-                let end = own.position.end;
-                // A copy of compacted records may lack the tombstones of the candidate's keys.
-                let is_far = other.end > end.plus(MAX_COPIED_OFFSETS) || other.compacted_end > end;
-                let step = match self.view(other).catch_up(own.position, &own.epochs)? {
-                    CatchUp::Append if is_far && may_lead && contains_all => CatchUp::HandOver,
-                    CatchUp::HandOver if !self.is_sound() => return None,
-                    step => step,
-                };
-                Some(Plan {
-                    broker: self.broker,
-                    log: own.id,
-                    step,
-                    end: other.end,
-                    may_lead,
-                })
+        // Each replica may have a log that the other cannot copy. Once the leadership has come back,
+        // the first such log decides.
+        let mut may_hand_back = false;
+        let mut logs = own.iter().zip(&self.logs).enumerate();
+        logs.find_map(|(index, (own, other))| {
+            let (view, end) = (self.view(other), own.position.end);
+            let may_hand_over = self.is_sound() && !(election.is_repeated && may_hand_back);
+            may_hand_back |= view.may_hand_back(own.as_candidate());
+            // Records of a later epoch mean that this broker has been replaced.
+            if other.last_epoch >= Some(election.epoch) {
+                return None;
+            }
+            let witnesses = all.iter().filter(|it| it.is_witness());
+            let starts = witnesses.map(|it| it.logs[index].start);
+            let highest_start = starts.fold(own.position.log_start, Offset::max);
+            // A copy of compacted records may lack the tombstones of the candidate's keys.
+            let is_far = other.end > end.plus(MAX_COPIED_OFFSETS) || other.compacted_end > end;
+            let step = match view.catch_up(own.as_candidate(), highest_start)? {
+                CatchUp::Append if is_far && may_lead && contains_all => CatchUp::HandOver,
+                CatchUp::HandOver if !may_hand_over => return None,
+                step => step,
+            };
+            Some(Plan {
+                broker: self.broker,
+                log: own.id,
+                step,
+                end: other.end,
+                may_lead,
             })
+        })
     }
 
     /// Returns whether each of the candidate's logs is a prefix of this replica's.
