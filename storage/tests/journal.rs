@@ -3,11 +3,11 @@
 
 use crate::support;
 
-use millrace_model::{LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
+use millrace_model::{Frame, LeaderEpoch, LogId, Offset, PartitionId, TopicSettings};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{
-    JournalDrained, JournalPlan, Latch, Log, SharedJournal, Storage, StorageLimits,
+    CopyRequest, JournalDrained, JournalPlan, Latch, Log, SharedJournal, Storage, StorageLimits,
 };
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -662,6 +662,50 @@ fn records_that_are_missing_before_those_in_the_journal_can_be_skipped() {
     let (log, _) = machine.restart();
     assert_eq!((log.latched(), log.lost()), (None, lost));
     assert_eq!(machine.records(&log, Offset(0)), left);
+}
+
+#[test]
+fn journal_records_beyond_damage_are_set_aside_and_supplied_to_replicas() {
+    // The byte at 300 is in the frames of the segment's first write, and of the journal's second.
+    let dir = Path::new("/data/logs").join(ID.to_string());
+    for is_in_journal in [false, true] {
+        let machine = Machine::new(29, small());
+        let log = journaled(&machine);
+        machine.fill(&log, 2);
+        for _ in 0..3 {
+            journal(&machine, &log);
+        }
+        let machine = after_crash(&machine, 30);
+        let (file, at, lost) = match is_in_journal {
+            true => (PathBuf::from("/data/journal/0"), 3 * 4096 + 300, 30),
+            false => (dir.join("00000000000000000000.log"), 300, 0),
+        };
+        machine.disk.flip(&file, at, 1).unwrap();
+        let storage = machine.storage.clone();
+        let opened = machine.run(async move { storage.open_journal(0, &PLAN).await });
+        assert_eq!(opened.unwrap().is_damaged, is_in_journal);
+        let (log, _) = machine.open();
+        assert_eq!(log.accepted_end(), Offset(lost));
+        let (kept, copy) = machine.run(async move {
+            let (offsets, anchor) = (Offset(40)..Offset(50), None);
+            let copy = log.read_copy(&CopyRequest { offsets, anchor }).await;
+            let kept = log.set_aside(Offset(0), true).await;
+            (kept.unwrap().unwrap(), copy.unwrap())
+        });
+        assert_eq!((base_offsets(&copy), kept.to), (vec![40], Offset(50)));
+        let stored = base_offsets(&machine.disk.content(&dir.join(kept.name())).unwrap());
+        let intact = (0..50).step_by(10).filter(|it| *it != lost);
+        assert_eq!(stored, Vec::from_iter(intact));
+    }
+}
+
+fn base_offsets(mut frames: &[u8]) -> Vec<u64> {
+    let mut offsets = Vec::new();
+    while let Ok(frame) = Frame::check_stored(frames, ID.checksum_seed()) {
+        offsets.push(frame.header().base_offset.0);
+        frames = &frames[frame.len()..];
+    }
+    offsets
 }
 
 #[test]

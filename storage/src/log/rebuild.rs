@@ -161,7 +161,7 @@ impl<D: Disk> Log<D> {
                 state.appender.written().segment,
             )
         };
-        if matches!(self.latched(), Some(Latch::Damaged { .. })) {
+        if self.is_partly_recovered() {
             let end = match files.into_iter().find(|it| *it > place) {
                 Some(next) => next,
                 None => self.end_of_last_file(place).await?,
@@ -185,7 +185,7 @@ impl<D: Disk> Log<D> {
     /// Returns the base and end offsets of the incomplete segments that recovery has not reached.
     async fn unreached_damage(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
         let mut damaged = BTreeMap::new();
-        if !matches!(self.latched(), Some(Latch::Damaged { .. })) {
+        if !self.is_partly_recovered() {
             return Ok(damaged);
         }
         let files = self.segment_files().await?;

@@ -10,6 +10,7 @@ use crate::{Latch, ReadError, frames};
 use millrace_model::{
     FRAME_ALIGN, FRAME_HEADER_LEN, Frame, FrameHeader, LeaderEpoch, Offset, WriteHeader,
 };
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// The size of a file read, and of a copy unless its only frame is larger.
@@ -135,6 +136,39 @@ impl<D: Disk> Log<D> {
         (offset < state.ack_end()).then_some(found.epoch)
     }
 
+    /// Returns whether recovery has stopped at damage, so that the log has not loaded its later frames.
+    pub(super) fn is_partly_recovered(&self) -> bool {
+        matches!(self.latched(), Some(Latch::Damaged { .. }))
+    }
+
+    /// Returns the journal's intact frames that end above `from`, in offset order and possibly with
+    /// gaps.
+    pub(super) async fn journaled_frames(
+        &self,
+        mut from: Offset,
+    ) -> Result<VecDeque<(FrameHeader, Vec<u8>)>, DiskError> {
+        let (id, mut found) = (self.shared.id, VecDeque::new());
+        let Some(journal) = self.shared.storage.journal().filter(|it| it.has(id)) else {
+            return Ok(found);
+        };
+        let _reading = journal.reading(id).await;
+        for run in journal.runs_of(id, self.generation()) {
+            if run.run.next <= from {
+                continue;
+            }
+            let (page, range) = journal.read(&run.frames).await?;
+            let mut rest = page.as_ref().get(range).unwrap_or_default();
+            while let Ok(frame) = Frame::check_stored(rest, id.checksum_seed()) {
+                rest = &rest[frame.len()..];
+                if frame.header().next_offset() > from {
+                    from = frame.header().next_offset();
+                    found.push_back((*frame.header(), frame.bytes().to_vec()));
+                }
+            }
+        }
+        Ok(found)
+    }
+
     /// Lists the segment files, including those beyond the damage at which recovery stopped.
     pub(super) async fn segment_files(&self) -> Result<Vec<Offset>, DiskError> {
         let entries = self.shared.storage.disk.list(&self.shared.dir).await?;
@@ -169,9 +203,14 @@ impl<D: Disk> Log<D> {
 
     async fn read_intact(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
         let end = self.ack_end();
-        if self.has_damage() && offsets.start < self.written_end()
-            || matches!(self.latched(), Some(Latch::Damaged { .. })) && offsets.start >= end
-        {
+        if self.is_partly_recovered() && offsets.start >= end {
+            let copy = self.read_from_file(offsets.clone()).await?;
+            return match copy.is_empty() {
+                true => self.read_from_journal(offsets).await,
+                false => Ok(copy),
+            };
+        }
+        if self.has_damage() && offsets.start < self.written_end() {
             return self.read_from_file(offsets).await;
         }
         let runs = match self.read_for_replica(offsets.start, READ_LEN, end).await {
@@ -210,6 +249,19 @@ impl<D: Disk> Log<D> {
             copy.extend_from_slice(frame.bytes());
             next = frame.header().next_offset();
             self.shared.state.borrow_mut().salvage_cursor = Some((base, next, frames.position));
+        }
+        Ok(copy)
+    }
+
+    async fn read_from_journal(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
+        let (mut next, mut copy) = (offsets.start, Vec::new());
+        for (header, frame) in self.journaled_frames(next).await? {
+            let fits = copy.is_empty() || copy.len() + frame.len() <= READ_LEN;
+            if next >= offsets.end || header.base_offset > next || !fits {
+                break;
+            }
+            copy.extend(frame);
+            next = header.next_offset();
         }
         Ok(copy)
     }

@@ -5,10 +5,10 @@
 
 use super::Log;
 use super::salvage::READ_LEN;
+use crate::ReadError;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File, OpenMode};
 use crate::position::Position;
-use crate::{Latch, ReadError};
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{FrameHeader, LeaderEpoch, Offset};
 
 /// The name of an unfinished file, which recovery removes.
 const TEMPORARY_FILE: &str = "set-aside.clean";
@@ -109,7 +109,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the offset and epoch of the last record below `end`, even beyond the damage at which
-    /// recovery has stopped.
+    /// recovery has stopped, or in the journal.
     ///
     /// # Errors
     /// [`DiskError`]; the call can be repeated.
@@ -122,19 +122,23 @@ impl<D: Disk> Log<D> {
             let last = last_below(self.ack_end());
             return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
         }
+        let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
+        let journaled = self.journaled_frames(self.local_start()).await?;
+        let mut journaled = journaled.into_iter().map(|(header, _)| header);
+        let journaled = journaled.rfind(|it| it.base_offset < end).and_then(last_of);
         let files = self.segment_files().await?;
         for base in files.into_iter().rev().filter(|it| *it < end) {
             let (mut frames, mut last) = (self.intact_frames(base).await?, None);
             while let Some(header) = frames.next().await?.map(|it| *it.header())
                 && header.base_offset < end
             {
-                last = last_below(header.next_offset()).zip(Some(header.leader_epoch));
+                last = last_of(header);
             }
             if last.is_some() {
-                return Ok(last);
+                return Ok(last.max(journaled));
             }
         }
-        Ok(None)
+        Ok(journaled)
     }
 
     /// Returns the log's files of truncated records.
@@ -156,10 +160,6 @@ impl<D: Disk> Log<D> {
                 let _ = self.shared.storage.disk.remove_file(&path).await;
             }
         }
-    }
-
-    fn is_partly_recovered(&self) -> bool {
-        matches!(self.latched(), Some(Latch::Damaged { .. }))
     }
 
     /// Lists the segment files that can have records from `from` on.
@@ -220,13 +220,26 @@ impl<D: Disk> Log<D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
+        let mut journaled = self.journaled_frames(from).await?;
         for base in self.files_from(from).await? {
             let mut frames = self.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
-                if frame.header().next_offset() > from {
+                let end = frame.header().next_offset();
+                // The journal fills the gaps of the files.
+                while let Some((header, bytes)) =
+                    journaled.pop_front_if(|(it, _)| it.next_offset() <= end)
+                {
+                    if header.next_offset() <= frame.header().base_offset {
+                        write(&bytes).await?;
+                    }
+                }
+                if end > from {
                     write(frame.bytes()).await?;
                 }
             }
+        }
+        for (_, bytes) in journaled {
+            write(&bytes).await?;
         }
         Ok(())
     }
