@@ -1,6 +1,7 @@
 //! Makes this cluster's ACLs and quotas equal to the source's. Passwords cannot be read there.
 //!
 //! **Invariant:** the principal that requests a copy keeps its ACLs, and ALTER on the cluster.
+//! **Invariant:** a mirror that follows ACLs adds a topic only while the topic's ACLs equal the source's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,10 +12,10 @@ use millrace_kafka::{
     DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
 use millrace_latency::words::visible;
-use millrace_model::MirrorStage;
+use millrace_model::{ErrorCode, MirrorStage};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
-    Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity,
+    Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity, ResourceType,
 };
 use millrace_security::Principal;
 use millrace_security::quota::{altered_quotas, entity_to_wire};
@@ -45,6 +46,8 @@ pub(super) struct AccessPlan {
     warnings: Vec<String>,
     /// Why the ACLs could not be compared.
     pub(super) acl_error: Option<String>,
+    /// Whether that is because the source has no authorizer.
+    is_source_open: bool,
 }
 
 /// Applies the source's ACLs and quotas, if the mirror follows them. Returns the problems.
@@ -110,7 +113,7 @@ impl AccessPlan {
     /// Compares the clusters. What the source does not report stays as it is.
     pub(super) async fn of(shard: &Shard, client: &mut SourceClient, owner: &Principal) -> Self {
         let mut plan = Self::default();
-        let acls = plan.compare_acls(shard, client, owner).await;
+        let acls = plan.compare_acls(shard, client, owner.as_str()).await;
         plan.acl_error = acls.as_ref().err().map(|it| it.message.clone());
         let results = [
             ("ACLs", acls),
@@ -122,6 +125,45 @@ impl AccessPlan {
             plan.warnings.extend(result.err().map(warning));
         }
         plan
+    }
+
+    /// Compares only the ACLs, if the mirror follows them.
+    pub(super) async fn of_acls(
+        shard: &Shard,
+        client: &mut SourceClient,
+        definition: &Definition,
+    ) -> Self {
+        let mut plan = Self::default();
+        if let Some((owner, _)) = &definition.owner {
+            let acls = plan.compare_acls(shard, client, owner).await;
+            plan.acl_error = acls.err().map(|it| it.message);
+        }
+        plan
+    }
+
+    /// Fails if a copy of `topic` might be readable by more users than the source's topic.
+    pub(super) fn check_topic(&self, shard: &Shard, topic: &str) -> Result<(), Refusal> {
+        if let Some(why) = self.acl_error.as_ref().filter(|_| !self.is_source_open) {
+            return Err(failure(format!("its ACLs are unknown: {why}")));
+        }
+        // A cut-over revokes Write at the source. Any ACL protects a topic that is open without one.
+        let is_open = shard.config().allow_everyone;
+        let added = self
+            .add
+            .iter()
+            .filter(|it| is_open || it.operation != Operation::Write);
+        let removed = self
+            .remove
+            .iter()
+            .filter(|it| it.operation != Operation::Write);
+        let mut changes = (added.map(|it| ("add", it))).chain(removed.map(|it| ("remove", it)));
+        match changes.find(|(_, it)| it.resource == ResourceType::Topic && it.applies_to(topic)) {
+            Some((action, acl)) => Err(failure(format!(
+                "its ACLs differ from the source's; {action} this ACL here: {}",
+                format_acl(acl)
+            ))),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn report(&self) -> AccessChanges {
@@ -224,7 +266,7 @@ impl AccessPlan {
         &mut self,
         shard: &Shard,
         client: &mut SourceClient,
-        owner: &Principal,
+        owner: &str,
     ) -> Result<(), Refusal> {
         let request = DescribeAclsRequest {
             resource_type_filter: ANY,
@@ -236,6 +278,8 @@ impl AccessPlan {
             permission_type: ANY,
         };
         let response = client.call_any(shard, request).await?;
+        self.is_source_open =
+            ErrorCode::from_i16(response.error_code) == ErrorCode::SecurityDisabled;
         check(
             response.error_code,
             "DescribeAcls",
@@ -264,7 +308,7 @@ impl AccessPlan {
             }
         }
         for acl in shard.metadata().cluster().acls() {
-            if !wanted.remove(&**acl) && acl.principal != owner.as_str() {
+            if !wanted.remove(&**acl) && acl.principal != owner {
                 self.remove.push(Acl::clone(acl));
             }
         }

@@ -54,12 +54,6 @@ pub(super) async fn step(
                 // The last topics, partitions and settings arrive now.
                 let mut survey =
                     Survey::of(shard, &mut client, &definition, only.as_ref(), false).await?;
-                // A paused mirror has not copied the ACLs of a new topic.
-                if let Some(topic) = survey.new_topic(shard).filter(|_| is_halted) {
-                    return Err(failure(format!(
-                        "the paused mirror lacks the source's topic `{topic}`"
-                    )));
-                }
                 survey.apply(shard, &mut client, &definition, None).await;
                 survey.first_problem()?;
             }

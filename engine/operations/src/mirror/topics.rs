@@ -20,6 +20,7 @@ use millrace_runtime::now;
 use millrace_shard::clock;
 use millrace_shard::shard::{Shard, default_replication};
 
+use super::access::AccessPlan;
 use super::client::{SourceClient, SourceMetadata};
 use super::connection::check;
 use super::definition::{Definition, pattern, propose};
@@ -96,6 +97,7 @@ impl Survey {
         let mut survey = Self::new(metadata);
         survey.read_all_settings(shard, client).await?;
         survey.first_problem()?;
+        let access = AccessPlan::of_acls(shard, client, definition).await;
         for (name, source) in &survey.metadata.topics {
             let omitted = || failure(format!("the source omits the settings of `{name}`"));
             let topic = TopicCopy {
@@ -112,17 +114,10 @@ impl Survey {
             );
             drop(cluster);
             let checked = placed.and(topic.overrides(definition));
+            let checked = checked.and(access.check_topic(shard, name));
             checked.map_err(|error| failure(format!("topic `{name}`: {}", error.message)))?;
         }
         Ok(())
-    }
-
-    /// Returns a topic that [`Self::apply`] would create.
-    pub(super) fn new_topic(&self, shard: &Shard) -> Option<&String> {
-        let cluster = shard.metadata().cluster();
-        self.settings
-            .keys()
-            .find(|it| cluster.topic_named(it).is_none())
     }
 
     /// Fails if a topic should be copied and is not.
@@ -138,9 +133,21 @@ impl Survey {
         definition: &Definition,
         deadline: Option<Instant>,
     ) {
+        let is_followed = |it: &ClusterTopic| it.mirror_stage().is_some();
+        let mut access = None;
         for (name, source) in &self.metadata.topics {
             let local = shard.metadata().cluster().topic_named(name).cloned();
-            let is_followed = |it: &ClusterTopic| it.mirror_stage().is_some();
+            if !local.as_ref().is_some_and(is_followed) {
+                let plan = match &access {
+                    Some(plan) => plan,
+                    None => &*access.insert(AccessPlan::of_acls(shard, client, definition).await),
+                };
+                if let Err(error) = plan.check_topic(shard, name) {
+                    let problem = format!("topic `{name}` is not copied: {}", error.message);
+                    self.problems.push(problem);
+                    continue;
+                }
+            }
             let topic = TopicCopy {
                 shard,
                 name,

@@ -235,7 +235,9 @@ impl Acl {
         self.name.len() + self.principal.len() + self.host.len()
     }
 
-    fn applies_to(&self, name: &str) -> bool {
+    /// Returns whether the ACL's pattern matches the resource `name`.
+    #[must_use]
+    pub fn applies_to(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),

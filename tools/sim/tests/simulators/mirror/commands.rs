@@ -1,8 +1,9 @@
 //! The commands leave nothing behind, and their reports hide no loss.
 
 use millrace_kafka::{
-    AlterClientQuotasRequest, AlterQuotaEntry, AlterQuotaOperation, CreatePartitionsRequest,
-    CreatePartitionsTopic, DeleteTopicsRequest, DescribeClientQuotasRequest, QuotaEntity,
+    AclCreation, AlterClientQuotasRequest, AlterQuotaEntry, AlterQuotaOperation, CreatableTopic,
+    CreateAclsRequest, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeClientQuotasRequest, QuotaEntity,
 };
 
 use super::scenarios::started;
@@ -42,6 +43,39 @@ fn set_quota(cluster: &Script, remove: bool) {
     cluster.call(1, 1, request);
 }
 
+fn create_with_access(pair: &Pair) {
+    let selection = Selection {
+        topics: ".*".into(),
+        access: true,
+        ..Selection::default()
+    };
+    let (adds, adopts, dry_run) = (false, false, false);
+    pair.send::<MirrorPlan>(MirrorAction::Define {
+        selection,
+        adds,
+        adopts,
+        dry_run,
+    });
+}
+
+/// Denies an operation, given by its Kafka code, on all topics whose names start with `se`.
+fn deny(cluster: &Script, operation: i8) {
+    let acl = AclCreation {
+        resource_type: 2,
+        resource_name: "se".into(),
+        resource_pattern_type: 4,
+        principal: "User:guest".into(),
+        host: "*".into(),
+        operation,
+        permission_type: 2,
+    };
+    let creations = vec![acl];
+    match cluster.call(1, 1, CreateAclsRequest { creations }) {
+        Response::CreateAcls(it) => assert_eq!(it.results[0].error_code, 0, "{it:?}"),
+        _ => unreachable!(),
+    }
+}
+
 fn has_quota(cluster: &Script) -> bool {
     match cluster.call(1, 1, DescribeClientQuotasRequest::default()) {
         Response::DescribeClientQuotas(it) => !it.entries.unwrap().is_empty(),
@@ -71,18 +105,7 @@ fn access_rules_arrive_first_and_outlast_a_source_that_is_empty() {
     let pair = Pair::start(2, &[], "");
     let Pair { source, target } = &pair;
     set_quota(source, false);
-    let selection = Selection {
-        topics: ".*".into(),
-        access: true,
-        ..Selection::default()
-    };
-    let (adds, adopts, dry_run) = (false, false, false);
-    pair.send::<MirrorPlan>(MirrorAction::Define {
-        selection,
-        adds,
-        adopts,
-        dry_run,
-    });
+    create_with_access(&pair);
     assert!(has_quota(target));
     set_quota(source, true);
     target.until("the quota is removed", || !has_quota(target));
@@ -93,6 +116,46 @@ fn access_rules_arrive_first_and_outlast_a_source_that_is_empty() {
     target.pass(40 * SECOND);
     assert!(has_quota(target));
     assert!(problems(&pair).contains("no ACL or quota is removed"));
+}
+
+#[test]
+fn a_topic_is_not_copied_without_its_acls() {
+    const READ: i8 = 3;
+    const WRITE: i8 = 4;
+    let pair = Pair::start(2, &[], "");
+    let Pair { source, target } = &pair;
+    let topic_count = || {
+        let status: MirrorStatus = pair.send(MirrorAction::Status { after: None });
+        status.topics.len()
+    };
+    create_with_access(&pair);
+    pair.send::<()>(MirrorAction::Drain);
+    deny(source, READ);
+    deny(source, WRITE);
+    let topic = CreatableTopic {
+        name: "secret".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 2_000,
+        ..CreateTopicsRequest::default()
+    };
+    source.call(1, 5, request);
+    target.pass(40 * SECOND);
+    assert!(
+        problems(&pair).contains("add this ACL"),
+        "{}",
+        problems(&pair)
+    );
+    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(0) });
+    assert!(promotion.waiting.unwrap().contains("User:guest"));
+    assert_eq!(topic_count(), 1);
+    deny(target, READ);
+    target.pass(40 * SECOND);
+    assert_eq!(topic_count(), 2);
 }
 
 #[test]
@@ -118,10 +181,9 @@ fn a_promotion_adds_the_topics_that_the_mirror_has_not_seen() {
     source.create_topic(&[2, 3, 4], &[]);
     source.produce(0..10);
     pair.send::<()>(MirrorAction::Pause);
-    let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(0) });
-    assert!(promotion.waiting.unwrap().contains("paused"));
-    pair.send::<()>(MirrorAction::Resume);
     assert_eq!(pair.status().topic, "");
+    pair.send::<Promotion>(MirrorAction::Promote { seal_at: Some(0) });
+    assert_eq!(pair.status().topic, Script::TOPIC);
     pair.promote();
     assert_eq!(target.read(leader(target), 0..10), Vec::from_iter(0..10));
 }
