@@ -7,17 +7,17 @@ groups:
         expr: up{job="millrace"} == 0
         for: 1m
         annotations:
-          summary: The broker at {{ $labels.instance }} does not answer.
+          summary: The broker at {{ $labels.instance }} does not respond.
       - alert: MillraceNotReady
         expr: millrace_ready == 0
         for: 5m
         annotations:
-          summary: The broker at {{ $labels.instance }} takes no work. Its /readyz says why.
+          summary: The broker at {{ $labels.instance }} is not ready. Its /readyz reports the cause.
       - alert: MillraceLeaderless
         expr: max(millrace_cluster_leaderless_partitions) > 0
         for: 1m
         annotations:
-          summary: Nobody can read or write {{ $value }} partitions.
+          summary: "{{ $value }} partitions have no leader, and cannot be read or written."
       - alert: MillraceUnderMinIsr
         expr: max(millrace_cluster_under_min_isr_partitions) > 0
         for: 5m
@@ -27,7 +27,7 @@ groups:
         expr: max(millrace_cluster_under_replicated_partitions) > 0
         for: 15m
         annotations:
-          summary: "{{ $value }} partitions lack a replica."
+          summary: "{{ $value }} partitions are under-replicated."
       - alert: MillraceDiskFault
         expr: millrace_disk_fault > 0
         for: 1m
@@ -37,21 +37,21 @@ groups:
         expr: max(millrace_cluster_brokers{state="fenced"}) > 0
         for: 5m
         annotations:
-          summary: "{{ $value }} brokers are shut out of the cluster."
+          summary: "{{ $value }} brokers are fenced."
       - alert: MillraceNoMetadataLeader
         expr: sum(millrace_metadata_leads) < 1 or min(millrace_metadata_leader_id) < 0
         for: 1m
         annotations:
-          summary: No broker leads the metadata, so nothing can be changed.
+          summary: The cluster has no active controller, so its metadata cannot change.
       - alert: MillraceMetadataFailed
         expr: millrace_metadata_failed == 1
         annotations:
-          summary: The broker at {{ $labels.instance }} cannot write the metadata. See to its disk and restart it.
+          summary: The broker at {{ $labels.instance }} cannot write the metadata. Repair its disk and restart it.
       - alert: MillraceMetadataBehind
         expr: max by (broker) (millrace_metadata_member_lag) > 1000
         for: 5m
         annotations:
-          summary: The metadata of broker {{ $labels.broker }} is {{ $value }} changes old.
+          summary: The metadata of broker {{ $labels.broker }} is {{ $value }} changes behind.
       - alert: MillraceTrouble
         expr: sum by (instance) (millrace_damaged_partitions + millrace_latched_partitions + millrace_offline_partitions) > 0
         annotations:
@@ -77,22 +77,22 @@ groups:
       - alert: MillraceCertificateEnds
         expr: millrace_certificate_remaining_seconds < 14 * 86400
         annotations:
-          summary: A certificate of {{ $labels.instance }} ({{ $labels.certificate }}) ends in {{ $value | humanizeDuration }}.
+          summary: A certificate of {{ $labels.instance }} ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}.
       - alert: MillraceOpenFiles
         expr: process_open_fds{job="millrace"} / process_max_fds{job="millrace"} > 0.8
         for: 10m
         annotations:
-          summary: The broker at {{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may.
+          summary: The broker at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files.
       - alert: MillraceRefusesConnections
         expr: rate(millrace_refused_connections_total[5m]) > 1
         for: 10m
         annotations:
-          summary: The broker at {{ $labels.instance }} refuses connections, at a limit or for what they send.
+          summary: The broker at {{ $labels.instance }} rejects connections because of a limit or invalid input.
       - alert: MillraceGroupFallsBehind
         expr: sum by (group, topic) (millrace_group_lag) > 100000 and deriv(sum by (group, topic) (millrace_group_lag)[10m:1m]) > 0
         for: 15m
         annotations:
-          summary: Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}, and falls back further.
+          summary: Group {{ $labels.group }} has a growing lag of {{ $value }} records in {{ $labels.topic }}.
       - alert: MillraceQueueBacklogGrows
         expr: sum by (instance) (millrace_share_records_waiting) > 100000 and deriv(sum by (instance) (millrace_share_records_waiting)[10m:1m]) > 0
         for: 15m
@@ -148,3 +148,8 @@ groups:
         for: 5m
         annotations:
           summary: "Consumers cannot read the remote records of {{ $value }} partitions of {{ $labels.instance }}: millctl storage status."
+      - alert: MillraceMirrorFailed
+        expr: millrace_mirror_failed_partitions > 0
+        for: 5m
+        annotations:
+          summary: "{{ $value }} mirror partitions of {{ $labels.instance }} have stopped copying: millctl mirror status."

@@ -19,7 +19,7 @@ pub enum Exit {
     Connection = 4,
     /// The broker refused the request.
     Refused = 5,
-    /// `log verify` found damage.
+    /// A verification found damage or a difference, or a repair left damage.
     Damage = 6,
     /// Interrupted with Ctrl-C or SIGTERM.
     Interrupted = 130,
@@ -37,7 +37,7 @@ Exit codes:
   3    no such topic, partition, offset, group or directory
   4    the broker could not be reached, did not answer in time, or is not the trusted one
   5    the broker refused the request
-  6    log verify found damage
+  6    a verification found damage or a difference, or a repair left damage
   130  interrupted with Ctrl-C or SIGTERM
   141  the reader of standard output went away";
 }

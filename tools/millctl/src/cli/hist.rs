@@ -22,7 +22,7 @@ const WINDOWS: [&str; 4] = ["start", "1m", "5m", "10m"];
 /// Show latency histograms for each stage of a write and each Kafka API, over all brokers.
 #[derive(Debug, Args)]
 pub(super) struct Hist {
-    /// Show only this stage: socket, receive, queue, append, device, replicate, ack, total or deliver.
+    /// Show only this stage: socket, receive, queue, append, device, replicate, ack, total, deliver or remote.
     #[arg(long)]
     stage: Option<String>,
     /// Show only this shard of each broker.
