@@ -1,4 +1,4 @@
-// What the console costs: sizes, times and memory on a real broker, with little in it and with much. Prints a table for `docs/console.md`.
+// What the console costs: sizes, times and memory on a real broker, with little in it and with much. Prints a table for `tools/console/README.md`.
 
 import { spawn } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
