@@ -18,7 +18,7 @@ const FOLDERS: [&str; 8] = [
 ];
 
 /// The pages outside `docs`.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 16] = [
     "engine/shard/README.md",
     "engine/operations/README.md",
     "engine/controller/README.md",
@@ -31,6 +31,10 @@ const PAGES: [&str; 12] = [
     "bench/README.md",
     "bench/RESULTS.md",
     "tools/README.md",
+    "tools/console/README.md",
+    "tools/deployments/README.md",
+    "net/README.md",
+    "replication/README.md",
 ];
 
 fn root() -> PathBuf {
