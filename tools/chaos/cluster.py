@@ -7,15 +7,17 @@ the cluster's state is what `millctl` says of it.
 import collections
 import http.client
 import json
-import os
 import pathlib
 import re
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import time
 from collections.abc import Mapping
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "testkit"))
+from launcher import Broker, Violation, clean_environment, free_port, wait_until  # noqa: E402
 
 VOTERS = (1, 2, 3)
 SPARE = 4
@@ -25,49 +27,27 @@ SERVES_WITHIN = 30.0
 STOPPED_WITHIN = 25.0
 # Fixed where every broker has an address of its own.
 PORTS = {"quic": 9644, "kafka": 9092, "http": 9645}
-# Below those that Linux gives to outgoing connections, one of which would be in the way of a restart.
-FREE_PORTS = range(10_000, 32_000)
 TOOL_SECONDS = 120
 PAGE_SECONDS = 3
-
-
-class Violation(Exception):
-    """Something that must hold does not."""
-
-
-def free_port(chance, taken):
-    while True:
-        port = chance.choice(FREE_PORTS)
-        with socket.socket() as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-            try:
-                tcp.bind(("127.0.0.1", port))
-                udp.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        if port not in taken:
-            taken.add(port)
-            return port
 
 
 class Cluster:
     """Three voters, and a fourth broker that joins when it is started. With an `Access` everybody has to log in."""
 
-    def __init__(self, binaries, directory, chance, network=None, disks=None, access=None, throttles=None):
+    def __init__(self, binaries, directory, network=None, disks=None, access=None, throttles=None):
         self.binaries, self.directory, self.network, self.disks = binaries.resolve(), directory, network, disks
         self.access, self.authority, self.throttles = access, None, throttles
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
-        self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
-        self.children, self.running, self.logs_from = {}, set(), {}
+        self.environment = clean_environment(directory / "config")
+        self.children, self.running = {}, set()
         # The directories of each broker that has several.
         self.log_dirs = {}
-        taken = set()
-        self.listen = {broker: self.endpoints(broker, chance, taken) for broker in (*VOTERS, SPARE)}
+        self.listen = {broker: self.endpoints(broker) for broker in (*VOTERS, SPARE)}
         self.make_settings()
 
-    def endpoints(self, broker, chance, taken):
+    def endpoints(self, broker):
         if self.network is not None:
             return {name: f"{self.network.address(broker)}:{port}" for name, port in PORTS.items()}
-        return {name: f"127.0.0.1:{free_port(chance, taken)}" for name in PORTS}
+        return {name: f"127.0.0.1:{free_port()}" for name in PORTS}
 
     def make_settings(self):
         certs = self.directory / "certs"
@@ -132,22 +112,19 @@ class Cluster:
     def start(self, broker, binaries=None):
         inside = [] if self.network is None else self.network.inside(broker)
         grouped = [] if self.throttles is None else self.throttles.inside(broker)
-        command = [*grouped, *inside, str((binaries or self.binaries) / "millrace"), "serve", "--config", str(self.place(broker) / "millrace.toml")]
-        with open(self.place(broker) / "broker.log", "a", encoding="utf-8") as log:
-            self.logs_from[broker] = log.tell()
-            self.children[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log, env=self.environment)
+        program, place = (binaries or self.binaries) / "millrace", self.place(broker)
+        arguments = ["serve", "--config", place / "millrace.toml"]
+        self.children[broker] = Broker(program, place / "broker.log", arguments=arguments, environment=self.environment, prefix=[*grouped, *inside])
+        self.children[broker].start()
         self.running.add(broker)
 
     def signal(self, broker, number):
         """Sends what ends it, and does not wait for that."""
         self.running.discard(broker)
-        self.children[broker].send_signal(number)
+        self.children[broker].signal(number)
 
     def await_end(self, broker):
-        try:
-            return self.children[broker].wait(STOPPED_WITHIN)
-        except subprocess.TimeoutExpired as late:
-            raise Violation(f"broker {broker} has not ended after {STOPPED_WITHIN:.0f} s") from late
+        return self.children[broker].wait(STOPPED_WITHIN)
 
     def kill(self, broker):
         self.signal(broker, signal.SIGKILL)
@@ -163,28 +140,26 @@ class Cluster:
             raise Violation(f"broker {broker} was asked to stop and ended with {code}")
 
     def pause(self, broker):
-        self.children[broker].send_signal(signal.SIGSTOP)
+        self.children[broker].signal(signal.SIGSTOP)
 
     def resume(self, broker):
-        self.children[broker].send_signal(signal.SIGCONT)
+        self.children[broker].signal(signal.SIGCONT)
 
     def check_running(self):
         """A broker ends when it is told to, and not otherwise."""
         for broker in self.running:
-            code = self.children[broker].poll()
+            code = self.children[broker].exit_code()
             if code is not None:
                 said = "\n".join(self.said(broker).splitlines()[-8:])
                 raise Violation(f"broker {broker} has ended by itself, with {code}:\n{said}")
 
     def said(self, broker):
         """Its log since it was started."""
-        with open(self.place(broker) / "broker.log", encoding="utf-8", errors="replace") as log:
-            log.seek(self.logs_from[broker])
-            return log.read()
+        return self.children[broker].log()
 
     def start_for_space(self, broker):
         """Starts a broker again that did not come to serve because its disk was full, which it says; one that served goes on."""
-        ended = broker in self.running and self.children[broker].poll() is not None
+        ended = broker in self.running and not self.children[broker].is_running()
         if ended and "No space left" in self.said(broker) and " serving " not in self.said(broker):
             self.start(broker)
 
@@ -252,11 +227,10 @@ class Cluster:
             self.patiently("an election", "cluster", "elect-preferred", name)
 
     def controller(self) -> int:
-        until = time.monotonic() + HEALTHY_WITHIN
-        while time.monotonic() < until:
-            if (found := json.loads(self.patiently("cluster describe", "cluster", "describe", "--json").stdout)["controller"]) is not None:
-                return found
-        raise Violation(f"there is no controller after {HEALTHY_WITHIN:.0f} s")
+        def elected() -> int | None:
+            return json.loads(self.patiently("cluster describe", "cluster", "describe", "--json").stdout)["controller"]
+
+        return wait_until(elected, "there is no controller", HEALTHY_WITHIN)
 
     def keys(self, name: str) -> collections.Counter[str]:
         """How often each key is stored in a topic."""
@@ -293,9 +267,7 @@ class Cluster:
 
     def end(self):
         for child in self.children.values():
-            if child.poll() is None:
-                child.kill()
-                child.wait()
+            child.kill()
 
 
 def data_places(directory):

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import scenarios
 import storage
-from cluster import HEALTHY_WITHIN, SPARE, VOTERS, Violation
+from cluster import HEALTHY_WITHIN, SPARE, VOTERS, Violation, wait_until
 from network import CLIENTS
 from throttles import SLOW_IOPS
 
@@ -190,13 +190,15 @@ def empty_directory(stage: "Stage", chance: random.Random) -> Iterator[str]:
     def has_joined() -> bool:
         return cluster.page(victim, "readyz")[0] == 200
 
-    wait(lambda: has_joined() or "millctl cluster" in cluster.said(victim), REJOINED_WITHIN, f"broker {victim} has neither joined nor said what to run")
+    wait_until(
+        lambda: has_joined() or "millctl cluster" in cluster.said(victim), f"broker {victim} has neither joined nor said what to run", REJOINED_WITHIN
+    )
     if not has_joined() and "remove-voter" in cluster.said(victim):
         cluster.kill(victim)
         cluster.patiently("removing a voter", "cluster", "remove-voter", str(victim))
         cluster.clear(victim)
         cluster.start(victim)
-        wait(has_joined, HEALTHY_WITHIN, f"broker {victim} has not joined")
+        wait_until(has_joined, f"broker {victim} has not joined", HEALTHY_WITHIN)
         cluster.patiently("adding a voter", "cluster", "add-voter", str(victim))
 
 
@@ -231,23 +233,15 @@ def standing(cluster, broker):
 
 
 def joined(cluster):
-    wait(lambda: (standing(cluster, SPARE) or {}).get("state") == "active", HEALTHY_WITHIN, f"broker {SPARE} has not joined")
+    wait_until(lambda: (standing(cluster, SPARE) or {}).get("state") == "active", f"broker {SPARE} has not joined", HEALTHY_WITHIN)
 
 
 def emptied(stage):
     try:
-        wait(lambda: standing(stage.cluster, SPARE)["replicas"] == 0, MOVED_WITHIN, f"broker {SPARE} still holds replicas")
+        wait_until(lambda: standing(stage.cluster, SPARE)["replicas"] == 0, f"broker {SPARE} still holds replicas", MOVED_WITHIN)
     except Violation as violation:
         topics = {name: stage.cluster.topic(name) for name in (stage.topic, "__consumer_offsets")}
         raise Violation(f"{violation}: {json.dumps(topics)}") from None
-
-
-def wait(condition, within, what):
-    until = time.monotonic() + within
-    while not condition():
-        if time.monotonic() > until:
-            raise Violation(f"{what} after {within:.0f} s")
-        time.sleep(0.1)
 
 
 # Each: what begins it, and for how many seconds it is on at most.

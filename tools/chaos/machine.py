@@ -2,7 +2,6 @@
 
 import contextlib
 import pathlib
-import random
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -37,13 +36,13 @@ def made(stack: contextlib.ExitStack, what: str, thing: Any, *arguments: Any) ->
 
 
 @contextlib.contextmanager
-def cluster_on_machine(binaries: pathlib.Path, directory: pathlib.Path, chance: random.Random, access: Access | None = None) -> Iterator[Cluster]:
+def cluster_on_machine(binaries: pathlib.Path, directory: pathlib.Path, access: Access | None = None) -> Iterator[Cluster]:
     """A cluster that is not started yet. Its `network`, `disks` and `throttles` are None where the machine lacks them."""
     with contextlib.ExitStack() as stack:
         network = made(stack, "cut, lossy and slow links", Network((*VOTERS, SPARE)))
         disks = made(stack, "full, hung and slow disks", Disks(), data_places(directory))
         throttles = disks and made(stack, "slow disks", Throttles(disks))
-        cluster = Cluster(binaries, directory, chance, network, disks, access, throttles)
+        cluster = Cluster(binaries, directory, network, disks, access, throttles)
         stack.callback(cluster.end)
         # Before the brokers are killed: a process that waits for its disk does not end.
         if throttles:

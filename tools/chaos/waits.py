@@ -7,7 +7,7 @@ import subprocess
 import threading
 import time
 
-from cluster import Cluster, Violation
+from cluster import Cluster, Violation, wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 FIRST_WITHIN = 30.0
@@ -30,11 +30,8 @@ class TimedProducer:
             self.times[event][int(number)] = float(at)
 
     def await_every_partition(self) -> None:
-        until = time.monotonic() + FIRST_WITHIN
-        while not all(number in self.times["acknowledged"] for number in range(self.partitions)):
-            if time.monotonic() > until:
-                raise Violation(f"the {self.name} producer cannot write to a healthy cluster")
-            time.sleep(0.05)
+        failure = f"the {self.name} producer cannot write to a healthy cluster"
+        wait_until(lambda: all(number in self.times["acknowledged"] for number in range(self.partitions)), failure, FIRST_WITHIN)
 
     def stop(self) -> None:
         """Lets it deliver what it has sent, as far as it can."""

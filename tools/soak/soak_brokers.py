@@ -2,17 +2,16 @@
 
 import argparse
 import json
-import os
-import random
 import re
-import socket
+import signal
 import subprocess
-import time
-from dataclasses import dataclass
+import sys
 from pathlib import Path
 
-# Below the ports that Linux gives to outgoing connections.
-PORTS = range(10_000, 32_000)
+sys.path.append(str(Path(__file__).resolve().parents[1] / "testkit"))
+import launcher  # noqa: E402
+from launcher import Violation  # noqa: E402
+
 START_TIMEOUT_S = 120
 STOP_TIMEOUT_S = 120
 FAILURE = re.compile(r"^.*(Sanitizer|panicked|fatal signal)", re.MULTILINE)
@@ -39,49 +38,23 @@ SETTINGS: dict[str, object] = {
 SANITIZED_SETTINGS: dict[str, object] = {"broker.session.timeout.ms": 10_000, "shutdown.timeout.ms": "90s", "shard.stall.ms": 10_000}
 
 
-class Violation(Exception):
-    """A check of the soak has failed."""
-
-
-@dataclass
-class Broker:
-    id: int
-    directory: Path
-    ports: dict[str, int]
-    process: subprocess.Popen[bytes] | None = None
+class Broker(launcher.Broker):
+    def __init__(self, number: int, program: Path, directory: Path, environment: dict[str, str]) -> None:
+        self.id, self.directory, self.config = number, directory, directory / "millrace.toml"
+        self.ports = {listener: launcher.free_port() for listener in ("quic", "kafka", "http")}
+        super().__init__(program, directory / "broker.log", arguments=["serve", "--config", self.config], environment=environment)
 
     def address(self, listener: str) -> str:
         return f"127.0.0.1:{self.ports[listener]}"
-
-    def log(self) -> str:
-        return (self.directory / "broker.log").read_text(errors="replace")
-
-
-def free_ports(count: int) -> list[int]:
-    ports: set[int] = set()
-    while len(ports) < count:
-        port = random.choice(PORTS)
-        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            try:
-                tcp.bind(("127.0.0.1", port))
-                udp.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        ports.add(port)
-    return list(ports)
 
 
 class Brokers:
     def __init__(self, directory: Path, options: argparse.Namespace) -> None:
         self.directory, self.options = directory, options
         self.replicas: int = min(options.brokers, 3)
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
-        self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
-        ports = free_ports(3 * options.brokers)
-        self.all = [
-            Broker(number, directory / f"broker-{number}", {listener: ports.pop() for listener in ("quic", "kafka", "http")})
-            for number in range(1, options.brokers + 1)
-        ]
+        self.environment = launcher.clean_environment(directory / "config")
+        numbers = range(1, options.brokers + 1)
+        self.all = [Broker(number, options.bin / "millrace", directory / f"broker-{number}", self.environment) for number in numbers]
 
     def bootstrap(self, listener: str) -> str:
         return ",".join(broker.address(listener) for broker in self.all)
@@ -97,17 +70,10 @@ class Brokers:
             settings |= {listener: broker.address(listener) for listener in broker.ports}
             settings |= {"node.id": broker.id, "data.dir": str(broker.directory / "data"), "cores": self.options.shards, "io": self.options.io}
             broker.directory.mkdir()
-            config = broker.directory / "millrace.toml"
-            config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
-            command = [self.options.bin / "millrace", "serve", "--config", config]
-            with open(broker.directory / "broker.log", "ab") as log:
-                broker.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment)
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while not all("ready quic=" in broker.log() for broker in self.all):
-            self.check()
-            if time.monotonic() > deadline:
-                raise Violation(f"the brokers are not ready after {START_TIMEOUT_S} s")
-            time.sleep(0.2)
+            broker.config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
+            broker.start()
+        for broker in self.all:
+            broker.wait_until_ready(START_TIMEOUT_S)
 
     def cluster_settings(self) -> dict[int, dict[str, object]]:
         nodes = ",".join(str(broker.id) for broker in self.all)
@@ -130,9 +96,7 @@ class Brokers:
     def failure(self) -> str | None:
         """Describes the first crash, panic or sanitizer report, if there is one."""
         for broker in self.all:
-            if broker.process is None:
-                continue
-            code, log = broker.process.poll(), broker.log()
+            code, log = broker.exit_code(), broker.log()
             if found := FAILURE.search(log):
                 return f"broker {broker.id} reports:\n" + "\n".join(log[found.start() :].splitlines()[:REPORT_LINES])
             if code:
@@ -145,19 +109,12 @@ class Brokers:
 
     def stop(self) -> None:
         """Shuts the brokers down, which must be clean."""
-        for process in self.processes():
-            process.terminate()
-        try:
-            for process in self.processes():
-                process.wait(STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired as error:
-            raise Violation(f"a broker has not stopped after {STOP_TIMEOUT_S} s") from error
+        for broker in self.all:
+            broker.signal(signal.SIGTERM)
+        for broker in self.all:
+            broker.wait(STOP_TIMEOUT_S)
         self.check()
 
     def kill(self) -> None:
-        for process in self.processes():
-            process.kill()
-            process.wait()
-
-    def processes(self) -> list[subprocess.Popen[bytes]]:
-        return [broker.process for broker in self.all if broker.process]
+        for broker in self.all:
+            broker.kill()

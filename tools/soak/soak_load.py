@@ -13,7 +13,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer  # type: ignore[import-not-found]
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[import-not-found]
-from soak_brokers import Brokers, Violation
+from soak_brokers import Brokers, Violation, launcher
 from soak_fetches import Offsets, WaitingFetch
 from soak_records import ABORTED, Reading, Sequences
 
@@ -100,12 +100,11 @@ class Load:
         return dict(reading.counts) == dict(written)
 
     def wait(self, failure: str, is_done: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + TIMEOUT_S
-        while not (self.errors or is_done()):
+        def has_ended() -> object:
             self.brokers.check()
-            if time.monotonic() > deadline:
-                raise Violation(f"{failure} after {TIMEOUT_S} s")
-            time.sleep(0.2)
+            return self.errors or is_done()
+
+        launcher.wait_until(has_ended, failure, TIMEOUT_S, pause=0.2)
         if self.errors:
             raise Violation(self.errors[0])
 

@@ -29,8 +29,7 @@ RESOURCES = (MEMORY, Resource("open files", 0.1, 10), Resource("files on disk", 
 
 def measure(broker: Broker) -> list[float]:
     """One value for each of `RESOURCES`."""
-    assert broker.process, "the broker was started"
-    process = Path(f"/proc/{broker.process.pid}")
+    process = Path(f"/proc/{broker.pid}")
     resident = int((process / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     entries = size = 0
     for directory, directories, files in os.walk(broker.directory / "data"):

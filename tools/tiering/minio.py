@@ -5,20 +5,20 @@ import hmac
 import http.client
 import os
 import pathlib
-import random
 import shutil
-import socket
 import ssl
 import subprocess
+import sys
 import time
 from typing import Self
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "testkit"))
+from launcher import Server, free_port  # noqa: E402
 
 PREFIX = pathlib.Path(__file__).resolve().parents[2] / "target" / "tiering" / "minio"
 PACKAGE = "minio-server=2025.01.20"
 ACCESS_KEY, SECRET_KEY, BUCKET = "testkey", "testsecret", "millrace"
 READY_WITHIN = 120.0
-# Below the ephemeral range, so that no outgoing connection takes the port during a restart.
-PORTS = range(10_000, 32_000)
 
 
 def program() -> str:
@@ -29,16 +29,6 @@ def program() -> str:
     channel = ["--override-channels", "--channel", "conda-forge"]
     subprocess.run(["micromamba", "create", "--quiet", "--yes", "--prefix", str(PREFIX), *channel, PACKAGE], check=True)
     return str(PREFIX / "bin" / "minio")
-
-
-def free_port() -> int:
-    while True:
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", random.choice(PORTS)))
-            except OSError:
-                continue
-            return probe.getsockname()[1]
 
 
 class Minio:
@@ -80,19 +70,19 @@ class Minio:
         # By default, MinIO contacts its vendor and serves a console on all addresses.
         environment |= dict.fromkeys(("MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"), "off")
         command = [program(), "server", "--quiet", "--address", f"127.0.0.1:{self.port}", "--certs-dir", "certs", "data"]
-        log = self.directory / "minio.log"
-        with log.open("a") as output:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=output, stderr=output)
-        until = time.monotonic() + READY_WITHIN
-        while self.put(f"/{BUCKET}") not in (200, 409) or self.put(f"/{BUCKET}/ready") != 200:
-            if self.process.poll() is not None or time.monotonic() > until:
-                self.kill()
-                raise RuntimeError(f"MinIO has not started:\n{log.read_text()}")
-            time.sleep(0.1)
+        self.server = Server(command, self.directory / "minio.log", environment, cwd=self.directory)
+        self.server.start()
+        try:
+            self.server.wait_until(self.stores_objects, "MinIO has not started", READY_WITHIN, pause=0.1)
+        except BaseException:
+            self.kill()
+            raise
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.server.kill()
+
+    def stores_objects(self) -> bool:
+        return self.put(f"/{BUCKET}") in (200, 409) and self.put(f"/{BUCKET}/ready") == 200
 
     def issue(self, options: str) -> None:
         command = f"openssl req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 {options}"

@@ -4,13 +4,14 @@ import contextlib
 import os
 import pathlib
 import shutil
-import signal
-import socket
 import subprocess
 import tempfile
-import threading
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+import launcher
+from launcher import free_port
 
 from . import control_groups, install, nats, proc, wire
 from .millrace_cluster import MillraceCluster
@@ -34,28 +35,16 @@ BROKER_JVM = [
 ]
 
 
-def free_ports(count):
-    """Ports that nobody listened on a moment ago."""
-    sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.bind(("127.0.0.1", 0))
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
-
-
 class Broker:
     """A running broker."""
 
-    def __init__(self, config, process, address, directory):
-        self.config, self.process, self.address, self.directory = config, process, address, directory
-        self.start_ms = None
-        self.ready_line_ms = None
+    def __init__(self, config, server, port, directory):
+        self.config, self.server, self.address, self.directory = config, server, ("127.0.0.1", port), directory
+        self.start_ms: float | None = None
+        self.ready_line_ms: float | None = None
         self.quic = self.http = None
         # What has to stand before a command for it to share the broker's memory.
         self.beside: list[str] = []
-        self.reader: threading.Thread | None = None
 
     @property
     def pids(self) -> list[int]:
@@ -63,7 +52,7 @@ class Broker:
 
     @property
     def pid(self):
-        return self.process.pid
+        return self.server.pid
 
     @property
     def kafka(self):
@@ -76,33 +65,33 @@ class Broker:
         """CPU-seconds so far, resident MiB, and resident MiB at the peak."""
         return (proc.cpu_seconds(self.pid), *proc.memory(self.pid))
 
-    def _await_answer(self, began):
+    def start(self) -> None:
+        """Starts the broker, and times its first response and Millrace's ready line."""
         answers = nats.answers if self.config.startswith("nats") else wire.answers
-        while not answers(self.address):
-            if self.process.poll() is not None:
-                raise RuntimeError(f"{self.config} ended with {self.process.returncode}; see {self.directory}")
-            if time.monotonic() - began > READY_SECONDS:
-                raise RuntimeError(f"{self.config} did not answer within {READY_SECONDS} s")
-            time.sleep(ASK_SECONDS)
-        self.start_ms = (time.monotonic() - began) * 1000
+        began = time.monotonic()
+        self.server.start()
+        with ThreadPoolExecutor() as pool:
+            reader = pool.submit(self._read_ready_line, began) if isinstance(self.server, launcher.Broker) else None
+            self.server.wait_until(lambda: answers(self.address), f"{self.config} does not answer", READY_SECONDS, ASK_SECONDS)
+            self.start_ms = (time.monotonic() - began) * 1000
+            if reader:
+                reader.result()
+
+    def _read_ready_line(self, began: float) -> None:
+        self.server.wait_until_ready(READY_SECONDS)
+        self.ready_line_ms = (time.monotonic() - began) * 1000
+        self.quic, self.http = self.server.addresses.get("quic"), self.server.addresses.get("http")
 
     def stop(self):
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGTERM)
-            try:
-                self.process.wait(STOP_SECONDS)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
+        self.server.stop(STOP_SECONDS)
 
 
-def _spawn(command, directory, **options):
-    with open(directory / "broker.err", "wb") as errors:
-        return subprocess.Popen([str(part) for part in command], stderr=errors, **options)
+def _server(command, directory):
+    return launcher.Server(command, directory / "broker.err", stdout=subprocess.DEVNULL)
 
 
-def _start_kafka(config, directory, flush):
-    port, controller_port = free_ports(2)
+def _prepare_kafka(config, directory, flush):
+    port, controller_port = free_port(), free_port()
     kafka_settings(directory, (port, controller_port), {"log.flush.interval.messages": 1} if flush else {})
     log_dirs = directory / "data"
     # What it makes is the same each time, so it runs once.
@@ -112,8 +101,7 @@ def _start_kafka(config, directory, flush):
         shutil.copytree(log_dirs, template)
     else:
         shutil.copytree(template, log_dirs)
-    began = time.monotonic()
-    return Broker(config, kafka_node(directory), ("127.0.0.1", port), directory), began
+    return Broker(config, kafka_node(directory), port, directory)
 
 
 def kafka_settings(directory, ports, more):
@@ -144,7 +132,7 @@ def kafka_format(directory):
 
 
 def kafka_node(directory):
-    """The process of a formatted node."""
+    """The server of a formatted node, not yet started."""
     logging = install.HERE / "kafka" / "broker-log4j2.properties"
     command = [
         "java",
@@ -156,67 +144,46 @@ def kafka_node(directory):
         "kafka.Kafka",
         directory / "server.properties",
     ]
-    return _spawn(command, directory, stdout=subprocess.DEVNULL)
+    return _server(command, directory)
 
 
-def _start_millrace(config, directory, binary, flags, before):
-    (port,) = free_ports(1)
-    command = [
-        *before,
+def _prepare_millrace(config, directory, binary, flags, before):
+    port = free_port()
+    server = launcher.Broker(
         binary,
-        "--data-dir",
-        directory / "data",
-        "--kafka",
-        f"127.0.0.1:{port}",
-        "--quic",
-        "127.0.0.1:0",
-        "--http",
-        "127.0.0.1:0",
-        *flags,
-    ]
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLRACE_")}
-    began = time.monotonic()
-    process = _spawn(command, directory, stdout=subprocess.PIPE, env=environment, text=True)
-    broker = Broker(config, process, ("127.0.0.1", port), directory)
+        directory / "broker.err",
+        data_directory=directory / "data",
+        arguments=flags,
+        settings=launcher.LOOPBACK_LISTENERS | {"kafka": f"127.0.0.1:{port}"},
+        environment=launcher.clean_environment(),
+        prefix=before,
+    )
+    broker = Broker(config, server, port, directory)
     broker.beside = before
-
-    def read_ready_line():
-        line = process.stdout.readline()
-        broker.ready_line_ms = (time.monotonic() - began) * 1000
-        addresses = dict(part.split("=", 1) for part in line.split()[1:])
-        broker.quic, broker.http = addresses.get("quic"), addresses.get("http")
-
-    reader = threading.Thread(target=read_ready_line, daemon=True)
-    reader.start()
-    broker.reader = reader
-    return broker, began
+    return broker
 
 
-def _start_nats(config, directory, is_durable):
-    (port,) = free_ports(1)
-    settings = nats.settings(directory, port, is_durable)
-    began = time.monotonic()
-    return Broker(config, _spawn([install.nats_server(), "-c", settings], directory, stdout=subprocess.DEVNULL), ("127.0.0.1", port), directory), began
+def _prepare_nats(config, directory, is_durable):
+    port = free_port()
+    return Broker(config, _server([install.nats_server(), "-c", nats.settings(directory, port, is_durable)], directory), port, directory)
 
 
-def _start_sink(config, directory, bench):
-    (port,) = free_ports(1)
-    began = time.monotonic()
-    process = _spawn([bench, "sink", "--listen", f"127.0.0.1:{port}"], directory, stdout=subprocess.DEVNULL)
-    return Broker(config, process, ("127.0.0.1", port), directory), began
+def _prepare_sink(config, directory, bench):
+    port = free_port()
+    return Broker(config, _server([bench, "sink", "--listen", f"127.0.0.1:{port}"], directory), port, directory)
 
 
-def _start(config, directory, options, before):
+def _prepare(config, directory, options, before):
     if config in ("millrace", "portable"):
         flags = [*options.millrace_flag, *(["--io", "portable"] if config == "portable" else [])]
-        return _start_millrace(config, directory, options.binary, flags, before)
+        return _prepare_millrace(config, directory, options.binary, flags, before)
     if config == "earlier":
-        return _start_millrace(config, directory, options.earlier_binary, [], before)
+        return _prepare_millrace(config, directory, options.earlier_binary, [], before)
     if config.startswith("nats"):
-        return _start_nats(config, directory, is_durable=config == "nats-durable")
+        return _prepare_nats(config, directory, is_durable=config == "nats-durable")
     if config == "sink":
-        return _start_sink(config, directory, options.bench)
-    return _start_kafka(config, directory, flush=config == "kafka-flush")
+        return _prepare_sink(config, directory, options.bench)
+    return _prepare_kafka(config, directory, flush=config == "kafka-flush")
 
 
 @contextlib.contextmanager
@@ -234,11 +201,8 @@ def running(config, options, load):
             broker = MillraceCluster(config, directory, options.binary.with_name("millctl"), binary)
         else:
             before = control_groups.inside(limits.enter_context(control_groups.of_memory(load.memory))) if load.memory else []
-            alone, began = _start(config, directory, options, before)
-            broker = alone
-            alone._await_answer(began)
-            if alone.reader:
-                alone.reader.join(READY_SECONDS)
+            broker = alone = _prepare(config, directory, options, before)
+            alone.start()
         assert broker is not None
         writes = options.writes_per_second or load.writes
         for pid in broker.pids if writes and config != "sink" else ():

@@ -1,6 +1,6 @@
 """Three nodes of Apache Kafka, each broker and controller, any of which may be killed and started again."""
 
-import time
+import launcher
 
 from . import brokers, install, wire
 
@@ -43,9 +43,10 @@ class KafkaCluster:
 
     def start(self, node):
         self.children[node] = brokers.kafka_node(self.places[node])
+        self.children[node].start()
 
     def signal(self, node, number):
-        self.children[node].send_signal(number)
+        self.children[node].signal(number)
 
     def await_end(self, node):
         self.children[node].wait(brokers.STOP_SECONDS)
@@ -61,18 +62,17 @@ class KafkaCluster:
 
     def healthy(self):
         """Waits until every node answers and says that all replicas are in sync."""
-        until = time.monotonic() + HEALTHY_SECONDS
-        while not all(self._is_well(node) for node in NODES):
-            ended = [node for node, child in self.children.items() if child.poll() is not None]
-            if ended or time.monotonic() > until:
-                raise RuntimeError(f"Kafka is not well after {HEALTHY_SECONDS} s; nodes that have ended: {ended}")
-            time.sleep(ASK_SECONDS)
+
+        def is_healthy():
+            if ended := [node for node, child in self.children.items() if not child.is_running()]:
+                raise launcher.BrokerError(f"Kafka nodes have exited: {ended}")
+            return all(self._is_well(node) for node in NODES)
+
+        launcher.wait_until(is_healthy, "Kafka is not healthy", HEALTHY_SECONDS, ASK_SECONDS)
 
     def close(self):
         for child in self.children.values():
-            if child.poll() is None:
-                child.kill()
-            child.wait()
+            child.kill()
 
     def _is_well(self, node):
         try:

@@ -489,7 +489,7 @@ def pressure(broker: Any, options: Any, sizes: Sizes) -> Figures:
     _let_grow(broker, options, sizes, CONTAINER / 3 / (1 << 20))
     held = broker.usage()[1]
     beside = memory.seconds_to_take(asked, broker.beside)
-    if broker.process.poll() is not None:
+    if not broker.server.is_running():
         raise RuntimeError("the broker was killed")
     return {"alone_s": alone, "beside_s": beside, "held_mib": held, "resident_mib": broker.usage()[1]}
 

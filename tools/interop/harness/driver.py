@@ -15,6 +15,8 @@ import threading
 import time
 import traceback
 
+import launcher
+
 # What every client writes into the topics that the others read, and how much of it.
 CROSS_RECORDS = 60
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -41,16 +43,7 @@ def short(value, limit=200):
     return text if len(text) <= limit else f"{text[:limit]}... ({len(text)} characters)"
 
 
-def until(condition, what, seconds=15.0, pause=0.05):
-    """Waits for a true value and returns it; fails the behaviour when it does not come."""
-    end = time.monotonic() + seconds
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() > end:
-            raise AssertionError(f"not within {seconds:g} s: {what() if callable(what) else what}")
-        time.sleep(pause)
+until = launcher.wait_until
 
 
 def cross_topic(prefix, client, codec):

@@ -216,7 +216,7 @@ class _Drivers:
             ended = f"the driver did not start: {error}"
         for each in wanted:
             if each not in self.outcome.results[name]:
-                alive = "" if self.serving.alive() else "; the broker is gone"
+                alive = "" if self.serving.is_running() else "; the broker is gone"
                 self.outcome.note(name, each, "fail", f"{ended}{alive}")
 
     def _drive(self, name, command, wanted, cross):

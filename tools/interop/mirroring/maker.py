@@ -6,11 +6,11 @@ Its settings are its defaults, except for:
 """
 
 import pathlib
-import subprocess
 from types import TracebackType
 from typing import Self
 
 from harness import install
+from launcher import Server
 
 from .side import Side
 
@@ -59,24 +59,20 @@ class MirrorMaker:
 
     def __enter__(self) -> Self:
         java = ["java", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{LOGGING}:{self.classes}"]
-        with open(self.log, "wb") as out:
-            command = [*java, "org.apache.kafka.connect.mirror.MirrorMaker", str(self.file)]
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True)
+        self.log.write_bytes(b"")
+        self.server = Server([*java, "org.apache.kafka.connect.mirror.MirrorMaker", self.file], self.log, start_new_session=True)
+        self.server.start()
+        self.process = self.server.process
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        self.process.terminate()
-        try:
-            self.process.wait(STOP_SECONDS)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+        self.server.stop(STOP_SECONDS)
 
     def says(self, text: str) -> bool:
         return text in self.log.read_text(errors="replace")
 
     def runs(self) -> bool:
-        return self.process.poll() is None
+        return self.server.is_running()
 
     def refusals(self) -> list[str]:
         """What it says of topics that it could not make or change; it goes on after these."""

@@ -3,14 +3,12 @@
 Every query of the dashboard finds numbers. Every alert has something to compare, and is quiet until a broker is killed.
 """
 
-import contextlib
 import json
 import math
 import os
 import pathlib
 import re
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -18,6 +16,9 @@ import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "testkit"))
+from launcher import LocalCluster, Server, free_port  # noqa: E402
 
 PATIENCE_SECONDS = 90
 # What Grafana fills in.
@@ -27,12 +28,11 @@ AFTER_A_KILL = {"MillraceDown", "MillraceFenced", "MillraceLeaderless", "Millrac
 OF_THE_MACHINE = {"MillraceDiskFillsUp"}
 
 
-class Cluster:
+class Cluster(LocalCluster):
     def __init__(self, root: pathlib.Path) -> None:
         self.root = root
-        self.environment = {**os.environ, "HOME": str(root), "MILLRACE_BIN": str(root / "bin/millrace")}
-        self.brokers = json.loads(self.millctl("cluster up --detach --json --dir cluster"))
-        self.environment["MILLRACE_BROKER"] = ",".join(each["quic"] for each in self.brokers)
+        super().__init__(root / "bin/millctl", root / "bin/millrace", root / "cluster", {**os.environ, "HOME": str(root)})
+        self.environment["MILLRACE_BROKER"] = self.addresses("quic")
 
     def millctl(self, words: str, lines: str = "", check: bool = True) -> str:
         command = [str(self.root / "bin/millctl"), *words.split()]
@@ -48,14 +48,10 @@ class Cluster:
         load = f"produce --kafka {self.brokers[0]['kafka']} --topic orders --payload text --count 5 --warm-up 0s"
         subprocess.run([self.root / "bin/millrace-bench", *load.split()], stdout=subprocess.DEVNULL, check=True)
 
-    def close(self) -> None:
-        self.millctl("cluster down --dir cluster")
 
-
-class Prometheus:
+class Prometheus(Server):
     def __init__(self, root: pathlib.Path, targets: list[str]) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.address = f"127.0.0.1:{free.getsockname()[1]}"
+        self.address = f"127.0.0.1:{free_port()}"
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": ["share/millrace/alerts.yml"],
@@ -63,14 +59,14 @@ class Prometheus:
         }
         (root / "prometheus.yml").write_text(json.dumps(config))
         options = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={self.address}", "--log.level=error"]
-        self.process = subprocess.Popen(["prometheus", *options], cwd=root)
+        super().__init__(["prometheus", *options], None, cwd=root)
 
     def ask(self, path: str, **query: str) -> Any:
         with urllib.request.urlopen(f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=PATIENCE_SECONDS) as answer:
             return json.load(answer)["data"]
 
     def is_starting(self) -> bool:
-        assert self.process.poll() is None, "Prometheus has ended"
+        assert self.is_running(), "Prometheus has ended"
         try:
             return not self.rules()
         except OSError:
@@ -85,10 +81,6 @@ class Prometheus:
     def raised(self) -> set[str]:
         """Alerts that fire, or will when it stays so."""
         return {rule["name"] for rule in self.rules() if rule["state"] != "inactive"} - OF_THE_MACHINE
-
-    def close(self) -> None:
-        self.process.terminate()
-        self.process.wait()
 
 
 def until_none(what: str, find: Callable[[], object], meanwhile: Callable[[], None] = lambda: None) -> None:
@@ -112,7 +104,7 @@ def sides_of(rule: dict[str, Any]) -> list[str]:
 
 
 def main(root: pathlib.Path) -> None:
-    with contextlib.closing(Cluster(root)) as cluster, contextlib.closing(Prometheus(root, [each["http"] for each in cluster.brokers])) as prometheus:
+    with Cluster(root) as cluster, Prometheus(root, [each["http"] for each in cluster.brokers]) as prometheus:
         cluster.millctl("topic create orders --partitions 3 --config min.insync.replicas=3")
         cluster.millctl("topic create keyed --partitions 3 --replication-factor 1 --config min.insync.replicas=1 --config cleanup.policy=compact")
         until_none("Prometheus does not start", prometheus.is_starting)

@@ -9,10 +9,9 @@ import tarfile
 import time
 
 import storage
-from cluster import VOTERS, Cluster
+from cluster import VOTERS, Cluster, wait_until
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
-from faults import wait
 from minio import SECRET_KEY, Minio
 
 PARTITIONS = range(3)
@@ -28,7 +27,7 @@ BROKER_SETTINGS = storage.BROKER_SETTINGS | {
 @contextlib.contextmanager
 def running(directory, settings):
     directory.mkdir()
-    cluster = Cluster(pathlib.Path(os.environ["TIERING_PROGRAMS"]), directory, random.Random())
+    cluster = Cluster(pathlib.Path(os.environ["TIERING_PROGRAMS"]), directory)
     cluster.settings(BROKER_SETTINGS | settings)
     try:
         start(cluster)
@@ -40,7 +39,7 @@ def running(directory, settings):
 def start(cluster):
     for broker in VOTERS:
         cluster.start(broker)
-    wait(lambda: all(cluster.page(broker, "readyz")[0] == 200 for broker in VOTERS), DEADLINE, "the brokers are not ready")
+    wait_until(lambda: all(cluster.page(broker, "readyz")[0] == 200 for broker in VOTERS), "the brokers are not ready", DEADLINE)
 
 
 def write(cluster, topic, rounds, transactional=False):
@@ -135,7 +134,7 @@ def test_records_survive_eviction_kills_and_a_restore(tmp_path):
         topic_settings = described(old, "topic", "plain")
 
         new = stack.enter_context(running(tmp_path / "new", settings))
-        wait(lambda: is_complete(restore(new), written), DEADLINE, "the store lacks records or the group")
+        wait_until(lambda: is_complete(restore(new), written), "the store lacks records or the group", DEADLINE)
         old.end()
         assert is_complete(restore(new, "--yes"), written)
         assert described(new, "topic", "plain") == topic_settings
@@ -156,7 +155,7 @@ def test_wrong_credentials_are_reported_and_can_be_corrected(tmp_path):
             cluster.create("plain", len(PARTITIONS), *TOPIC_SETTINGS)
             records = write(cluster, "plain", 4)
             assert_holds(cluster, "plain", records)
-            wait(lambda: "SignatureDoesNotMatch" in cluster.ask(1, "cluster", "health").stdout, DEADLINE, "health does not name the cause")
+            wait_until(lambda: "SignatureDoesNotMatch" in cluster.ask(1, "cluster", "health").stdout, "health does not name the cause", DEADLINE)
             archive = tmp_path / "support.tar.gz"
             cluster.ask(1, "support", "--output", str(archive), check=True)
 

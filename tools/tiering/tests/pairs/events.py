@@ -4,10 +4,9 @@ from collections import Counter
 from concurrent.futures import Future
 
 import pytest
-from cluster import VOTERS
+from cluster import VOTERS, wait_until
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, OffsetSpec
-from faults import wait
 from readers import DEAD_LETTERS, REJECTED, Reader
 from stage import Stage, millctl
 from test_minio import DEADLINE
@@ -38,7 +37,7 @@ def reassignment(stage: Stage) -> None:
         others = sorted(set(VOTERS) - {partition["leader"]}, key=partition["replicas"].count)
         targets[name] = others[: len(partition["replicas"])]
         millctl(stage.cluster, "cluster", "reassign", name, "--partition", "0", "--replicas", ",".join(map(str, targets[name])))
-    wait(lambda: all(stage.cluster.topic(name)[0]["replicas"] == target for name, target in targets.items()), DEADLINE, "replicas have not moved")
+    wait_until(lambda: all(stage.cluster.topic(name)[0]["replicas"] == target for name, target in targets.items()), "replicas have not moved", DEADLINE)
 
 
 def delete_records(stage: Stage) -> None:
@@ -60,7 +59,7 @@ def delete_records(stage: Stage) -> None:
         results = admin.list_offsets({TopicPartition(name, 0): OffsetSpec.earliest() for name in starts})
         return {partition.topic: result.result(DEADLINE).offset for partition, result in results.items()}
 
-    wait(lambda: log_starts() == starts, DEADLINE, "the mirror topics have not followed the log start offsets")
+    wait_until(lambda: log_starts() == starts, "the mirror topics have not followed the log start offsets", DEADLINE)
     stage.forget(lambda record: stage.backlog.get(record, 0) < starts.get(record.topic, 0))
 
 
@@ -110,7 +109,7 @@ def restore(stage: Stage) -> None:
         uploaded = {each["topic"]: each["end_offset"] for each in restore_cluster(new)["partitions"] if each["partition"] == 0}
         return all(uploaded[name] >= end for name, end in ends.items())
 
-    wait(is_uploaded, DEADLINE, "the store lacks records")
+    wait_until(is_uploaded, "the store lacks records", DEADLINE)
     stage.cluster.end()
     stage.cluster = new
     restore_cluster(new, "--yes")

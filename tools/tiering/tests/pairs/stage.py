@@ -5,15 +5,13 @@ import itertools
 import json
 import os
 import pathlib
-import random
 import time
 from collections import Counter
 from collections.abc import Callable
 
-from cluster import VOTERS, Cluster
+from cluster import VOTERS, Cluster, wait_until
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from faults import wait
 from minio import Minio
 from readers import DEAD_LETTERS, DIRECT, OF_LETTERS, REJECTED, SHARED, Deliveries, Members, Reader, scan
 from test_minio import BROKER_SETTINGS, DEADLINE
@@ -97,7 +95,7 @@ class Stage:
 
     def start(self, name: str, brokers: tuple[int, ...], settings: dict[str, str]) -> Cluster:
         (self.directory / name).mkdir()
-        cluster = Cluster(pathlib.Path(os.environ["TIERING_PROGRAMS"]), self.directory / name, random.Random())
+        cluster = Cluster(pathlib.Path(os.environ["TIERING_PROGRAMS"]), self.directory / name)
         self.stack.callback(cluster.end)
         voters = ",".join(f"{broker}@{cluster.listen[broker]['quic']}" for broker in brokers)
         # Two replicas leave a broker to reassign them to.
@@ -105,7 +103,7 @@ class Stage:
         cluster.settings(SETTINGS | settings | replicas | {"controller.quorum.voters": voters})
         for broker in brokers:
             cluster.start(broker)
-        wait(lambda: all(cluster.page(broker, "readyz")[0] == 200 for broker in brokers), DEADLINE, "the brokers are not ready")
+        wait_until(lambda: all(cluster.page(broker, "readyz")[0] == 200 for broker in brokers), "the brokers are not ready", DEADLINE)
         return cluster
 
     def configure(self, group: str, *settings: str) -> None:
@@ -124,7 +122,7 @@ class Stage:
 
     def attach(self, cluster: Cluster, name: str) -> None:
         topic_id = json.loads(millctl(self.owner, "topic", "describe", name, "--json"))["id"]
-        wait(lambda: topic_id in millctl(self.owner, "storage", "topics", "--json"), DEADLINE, f"the store lacks {name}")
+        wait_until(lambda: topic_id in millctl(self.owner, "storage", "topics", "--json"), f"the store lacks {name}", DEADLINE)
         millctl(cluster, "storage", "attach", name, "--source", "owner", "--id", topic_id)
 
     def reset_deliveries(self) -> None:
@@ -182,7 +180,7 @@ class Stage:
         topic_id = json.loads(millctl(self.cluster, "topic", "describe", topic.name, "--json"))["id"]
         first, logs = self.backlog_offsets(topic)[0], list(self.cluster.directory.glob(f"broker-*/data/logs/{topic_id}-0"))
         assert logs
-        wait(lambda: all(int(file.stem) > first for log in logs for file in log.glob("*.log")), DEADLINE, f"{topic.name} is not evicted")
+        wait_until(lambda: all(int(file.stem) > first for log in logs for file in log.glob("*.log")), f"{topic.name} is not evicted", DEADLINE)
 
     def redrive(self) -> None:
         """Sends back the letters from before the event, which compacted, read-only and mirror topics refuse."""

@@ -15,10 +15,9 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-from cluster import Violation
+from cluster import Violation, wait_until
 from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, KafkaError, KafkaException, Producer, TopicPartition
 from events import EVENTS
-from faults import wait
 from readers import DEAD_LETTERS, Reader, consumer, original, scan, worker
 from stage import ACCEPTS_LETTERS, Stage, create, millctl, mirror
 from test_minio import DEADLINE
@@ -59,12 +58,12 @@ def reject_one(stage: Stage, group: str, topic: str, letters: str) -> None:
     with contextlib.closing(worker(stage.cluster, group)) as client:
         client.subscribe([topic])
         messages = []
-        wait(lambda: messages.extend(client.poll(1)) or messages, DEADLINE, "no job was delivered")
+        wait_until(lambda: messages.extend(client.poll(1)) or messages, "no job was delivered", DEADLINE)
         for index, message in enumerate(messages):
             client.acknowledge(message, AcknowledgeType.ACCEPT if index else AcknowledgeType.REJECT)
         client.commit_sync(DEADLINE)
         record = original(messages[0])
-    wait(lambda: record in scan(stage.cluster, [TopicPartition(letters, 0, OFFSET_BEGINNING)]), DEADLINE, "the dead letter is missing")
+    wait_until(lambda: record in scan(stage.cluster, [TopicPartition(letters, 0, OFFSET_BEGINNING)]), "the dead letter is missing", DEADLINE)
 
 
 @pytest.mark.parametrize("kind", [Kind.COMPACTED, Kind.READ_ONLY])
@@ -126,7 +125,7 @@ def test_mirror_topics_refuse_records_and_transactions(stage: Stage) -> None:
     refuse_transaction(stage, record)
     assert not send(producer(stage.source, {}), [last := Record(record.topic, 0, "last", b"")])
     starts = [TopicPartition(record.topic, 0, OFFSET_BEGINNING)]
-    wait(lambda: scan(stage.cluster, starts) == {record: 0, last: 1}, DEADLINE, "the copy differs")
+    wait_until(lambda: scan(stage.cluster, starts) == {record: 0, last: 1}, "the copy differs", DEADLINE)
 
 
 def test_mirror_topics_refuse_redrive(stage: Stage) -> None:
@@ -173,7 +172,7 @@ def test_mirror_of_a_read_only_topic(stage: Stage) -> None:
     mirror(stage.cluster, "single")
     write(stage.owner, records[1:])
     starts = [TopicPartition("attached.single", 0, OFFSET_BEGINNING)]
-    wait(lambda: scan(stage.cluster, starts) == {records[0]: 0, records[1]: 1}, DEADLINE, "the copy differs")
+    wait_until(lambda: scan(stage.cluster, starts) == {records[0]: 0, records[1]: 1}, "the copy differs", DEADLINE)
 
 
 def test_share_group_refuses_a_consumers_offsets(stage: Stage) -> None:

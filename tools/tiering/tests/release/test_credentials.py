@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from faults import wait
+from cluster import wait_until
 from minio import Minio
 from test_minio import DEADLINE, running
 from test_stores import Request, Response, server
@@ -55,7 +55,7 @@ def test_only_the_configured_source_is_used(tmp_path: Path, monkeypatch: pytest.
             monkeypatch.setenv(name, value)
         settings = {"url": url, "endpoint": endpoint, "credentials": source, "ca.file": str(certificates.ca)}
         with running(tmp_path / "cluster", {f"remote.storage.{name}": value for name, value in settings.items()}):
-            wait(lambda: received, DEADLINE, "the store has received no request")
+            wait_until(lambda: received, "the store has received no request", DEADLINE)
     assert all(authorization in header for header in received)
 
 
@@ -87,7 +87,7 @@ def test_gcs_uses_only_the_configured_source(tmp_path: Path, monkeypatch: pytest
         monkeypatch.setenv("HOME", str(tmp_path))
         settings = {"url": "gs://bucket/prefix", "endpoint": endpoint, "credentials": source}
         with running(tmp_path / "cluster", {f"remote.storage.{name}": value for name, value in settings.items()}):
-            wait(lambda: received, DEADLINE, "the store has received no request")
+            wait_until(lambda: received, "the store has received no request", DEADLINE)
     assert all(header.startswith(authorization) for header in received)
 
 
@@ -115,5 +115,5 @@ def test_instance_credentials_come_from_the_configured_endpoint(tmp_path: Path, 
         monkeypatch.setenv("IDENTITY_ENDPOINT", f"{service}/identity")
         settings = {"url": url, "endpoint": endpoint, "credentials": "instance"}
         with running(tmp_path / "cluster", {f"remote.storage.{name}": value for name, value in settings.items()}):
-            wait(lambda: received, DEADLINE, "the store has received no request")
+            wait_until(lambda: received, "the store has received no request", DEADLINE)
     assert all(authorization in header for header in received)

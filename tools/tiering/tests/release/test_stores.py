@@ -17,10 +17,9 @@ from pathlib import Path
 import pytest
 import storage
 from azurite import azurite
-from cluster import VOTERS, Cluster
+from cluster import VOTERS, Cluster, wait_until
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from faults import wait
 from minio import ACCESS_KEY, SECRET_KEY, Minio
 from test_minio import DEADLINE, PARTITIONS, TOPIC_SETTINGS, assert_holds, consumer, is_complete, restore, running, write
 
@@ -68,8 +67,10 @@ def commit(cluster: Cluster) -> None:
 
 def await_finding(cluster: Cluster, level: str, text: str) -> None:
     """Waits until both millctl and the console report the text."""
-    wait(lambda: text in str(json.loads(cluster.ask(1, "cluster", "health", "--json").stdout or "{}").get(level)), DEADLINE, f"millctl lacks {text}")
-    wait(lambda: text in cluster.page(1, "api/v1/cluster")[1], DEADLINE, f"the console lacks {text}")
+    wait_until(
+        lambda: text in str(json.loads(cluster.ask(1, "cluster", "health", "--json").stdout or "{}").get(level)), f"millctl lacks {text}", DEADLINE
+    )
+    wait_until(lambda: text in cluster.page(1, "api/v1/cluster")[1], f"the console lacks {text}", DEADLINE)
 
 
 def delete_records(cluster: Cluster, before: int) -> None:
@@ -88,7 +89,7 @@ def test_azurite_serves_evicted_records_and_a_restore(tmp_path: Path) -> None:
         assert_holds(old, "plain", records)
         old.healthy(DEADLINE)
         with running(tmp_path / "new", settings) as new:
-            wait(lambda: is_complete(restore(new), {"plain": records}), DEADLINE, "the store lacks records or the group")
+            wait_until(lambda: is_complete(restore(new), {"plain": records}), "the store lacks records or the group", DEADLINE)
             old.end()
             restore(new, "--yes")
             assert_holds(new, "plain", records)
@@ -130,7 +131,7 @@ def test_uploads_outlast_denied_deletes_and_failed_renewals(tmp_path: Path, monk
             write(cluster, "plain", 4)
             storage.await_eviction(cluster, "plain")
             await_finding(cluster, "problems", "AccessDenied")
-            wait(lambda: "stalled" not in cluster.ask(1, "cluster", "health").stdout, DEADLINE, "uploads are stalled")
+            wait_until(lambda: "stalled" not in cluster.ask(1, "cluster", "health").stdout, "uploads are stalled", DEADLINE)
 
 
 def test_a_record_from_the_future_is_evicted_and_can_be_deleted(tmp_path: Path, bucket: Path) -> None:
@@ -156,14 +157,16 @@ def test_the_lag_of_a_read_only_topic_grows_without_readers(tmp_path: Path, buck
         reader.patiently("attach", "storage", "attach", "plain", "--source", "owner")
         commit(reader)
         write(owner, "plain", 1)
-        wait(lambda: any(re.search(r"millrace_group_lag\{.*\} 300\n", reader.page(it, "metrics")[1]) for it in VOTERS), DEADLINE, "the lag is not 300")
+        wait_until(
+            lambda: any(re.search(r"millrace_group_lag\{.*\} 300\n", reader.page(it, "metrics")[1]) for it in VOTERS), "the lag is not 300", DEADLINE
+        )
 
 
 def test_a_restored_partition_is_unhealthy_until_its_head_is_back(tmp_path: Path, bucket: Path) -> None:
     settings = {"remote.storage.url": f"file://{bucket}"}
     with running(tmp_path / "old", settings) as old, running(tmp_path / "new", settings) as new:
         records = fill(old)
-        wait(lambda: is_complete(restore(new), {"plain": records}), DEADLINE, "the store lacks records or the group")
+        wait_until(lambda: is_complete(restore(new), {"plain": records}), "the store lacks records or the group", DEADLINE)
         old.end()
         head = max(bucket.rglob("head"))
         away = head.rename(tmp_path / "head")
@@ -187,6 +190,6 @@ def test_an_expiring_certificate_is_a_warning_and_then_unhealthy(tmp_path: Path)
         ):
             subprocess.run(["openssl", *command.split()], cwd=ca, check=True, capture_output=True)
         for text in ("`server` expires in", "`server` expired"):
-            wait(lambda text=text: text in cluster.said(1), DEADLINE, f"the log lacks {text}")
-        wait(lambda: "`server` expired" in cluster.page(1, "api/v1/cluster")[1], DEADLINE, "the console lacks the expiry")
+            wait_until(lambda text=text: text in cluster.said(1), f"the log lacks {text}", DEADLINE)
+        wait_until(lambda: "`server` expired" in cluster.page(1, "api/v1/cluster")[1], "the console lacks the expiry", DEADLINE)
         assert cluster.ask(2, "cluster", "health").returncode != 0
