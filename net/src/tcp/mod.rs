@@ -4,7 +4,8 @@
 //! The executor's ring waits for readiness ([`millrace_runtime`]), and plain system calls transfer
 //! the bytes.
 //!
-//! Invariant: an idle connection has one entry in the ring and no receive buffer.
+//! Invariant: an idle connection has one entry in the ring and no receive buffer, except for
+//! 4 KiB in rustls if it is encrypted.
 
 mod buffer_pool;
 mod client;
