@@ -7,6 +7,8 @@ pub mod backup;
 pub mod cluster_queries;
 pub mod coordinator;
 pub mod delays;
+pub mod inter_broker;
+pub mod inter_broker_apis;
 mod log_io;
 pub mod mirror;
 pub mod observe;

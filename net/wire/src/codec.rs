@@ -11,9 +11,10 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::{
-    ConsumeOpen, ConsumeOpened, MAX_MESSAGE_LEN, PREFACE_LEN, Preface, PrefaceError, ProduceOpen,
-    ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, ReplicaOpen, ReplicaOpened,
-    ReplicaRoute, Request, Response, StreamKind, TransactionalProduceOpen,
+    ConsumeOpen, ConsumeOpened, InterBrokerRequest, MAX_MESSAGE_LEN, PREFACE_LEN, Preface,
+    PrefaceError, ProduceOpen, ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen,
+    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
+    TransactionalProduceOpen,
 };
 
 /// A message that follows a [`Preface`].
@@ -52,6 +53,7 @@ macro_rules! messages {
 messages!(
     Request,
     Response,
+    InterBrokerRequest,
     ProduceOpen,
     ProduceOpened,
     ConsumeOpen,

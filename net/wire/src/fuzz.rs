@@ -5,9 +5,9 @@ use bytes::Bytes;
 
 use crate::{
     ACK_LEN, AckReader, ChunkQueue, ConsumeOpen, ConsumeOpened, FollowerRecord, FrameReader,
-    LeaderRecord, Message, MessageReader, PREFACE_LEN, Preface, ProduceOpen, ProduceOpened,
-    QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record, RecordReader,
-    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
+    InterBrokerRequest, LeaderRecord, Message, MessageReader, PREFACE_LEN, Preface, ProduceOpen,
+    ProduceOpened, QueueCommand, QueueEvent, QueueOpen, QuorumOpen, QuorumReader, Record,
+    RecordReader, ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind,
     TransactionalProduceOpen, decode, encode, put_quorum_message,
 };
 
@@ -21,6 +21,7 @@ const MAX_FRAME_LEN: usize = 4096;
 pub fn messages(data: &[u8]) {
     message::<Request>(data);
     message::<Response>(data);
+    message::<InterBrokerRequest>(data);
     message::<ProduceOpen>(data);
     message::<ProduceOpened>(data);
     message::<QueueOpen>(data);

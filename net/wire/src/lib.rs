@@ -16,9 +16,10 @@
 //! | [`StreamKind::ConsumeUncommitted`], [`StreamKind::ConsumeReplicaUncommitted`] | same as `Consume` and `ConsumeReplica` | the same, including frames of open and aborted transactions |
 //! | [`StreamKind::Queue`] | preface, [`QueueOpen`], then [`QueueCommand`]s | [`QueueEvent`]s with record batches |
 //! | [`StreamKind::ReplicaRoute`] | preface, [`ReplicaRoute`], then a `Replicate` stream | the same |
+//! | [`StreamKind::InterBroker`] | preface, [`InterBrokerRequest`], end | same as [`StreamKind::Control`] |
 //!
-//! `Replicate`, `ReplicaRoute` and `Quorum` streams are accepted only from brokers of the cluster, authenticated by
-//! certificate ([`PeerName`]).
+//! `Replicate`, `ReplicaRoute`, `Quorum` and `InterBroker` streams are accepted only from brokers of the cluster,
+//! authenticated by certificate ([`PeerName`]).
 //!
 //! To reject a produce or consume stream, the broker sends a [`StreamKind::Control`] preface and
 //! [`Response::Error`], then ends the stream. To fail a stream later, it resets the stream with the
@@ -49,6 +50,7 @@ pub mod fuzz;
     reason = "rkyv documents the variants of an enum's resolver, but not the variants' fields"
 )]
 mod groups;
+mod inter_broker;
 mod login;
 #[allow(
     missing_docs,
@@ -85,6 +87,7 @@ pub use codec::{DecodeError, EncodeError, Message, decode, encode};
 pub use control::{Request, Response};
 pub use frame_reader::{FrameReadError, FrameReader};
 pub use groups::*;
+pub use inter_broker::{InterBrokerApi, InterBrokerRequest};
 pub use login::*;
 pub use logs::*;
 pub use message_reader::MessageReader;

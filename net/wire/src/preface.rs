@@ -31,6 +31,8 @@ pub enum StreamKind {
     Queue = 10,
     /// Selects a shard of the leader, and then continues as [`Self::Replicate`].
     ReplicaRoute = 11,
+    /// One request from another broker, one response.
+    InterBroker = 12,
 }
 
 /// The header that opens each stream in each direction. The layout is little-endian:
@@ -107,6 +109,7 @@ impl Preface {
             9 => StreamKind::ConsumeReplicaUncommitted,
             10 => StreamKind::Queue,
             11 => StreamKind::ReplicaRoute,
+            12 => StreamKind::InterBroker,
             other => return Err(PrefaceError::Kind(other)),
         };
         if message_len as usize > crate::MAX_MESSAGE_LEN {

@@ -120,7 +120,7 @@ use tally::Tally;
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
     least: 1,
-    most: MIRRORS,
+    most: INTER_BROKER_REQUESTS,
 };
 
 /// The feature level of a new cluster. Until a later feature is used, its brokers can be downgraded
@@ -165,6 +165,10 @@ pub const TIERED_STORAGE: u16 = 8;
 
 /// The feature level that adds mirrors of other clusters. It is raised when the first is created.
 pub const MIRRORS: u16 = 9;
+
+/// The feature level that adds a stream kind for requests between brokers. Nothing is stored, so
+/// they use it as soon as all of them support the level, without raising it.
+pub const INTER_BROKER_REQUESTS: u16 = 10;
 
 /// Maximum number of groups, subscriptions and brokers with their own settings, which take a few MB
 /// in each snapshot.

@@ -1,5 +1,7 @@
 //! Tests how a cluster member handles callers that are not its peers or that send false claims.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use millrace_client::ErrorCode;
 use millrace_engine::config::{Config, OptionalPath, Voter, Voters};
@@ -8,9 +10,9 @@ use millrace_model::{
 };
 use millrace_net::{PeerFiles, PeerIdentity};
 use millrace_wire::{
-    FollowerBody, FollowerRecord, MAX_MESSAGE_LEN, Message, PeerName, QuorumOpen, Record as _,
-    ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response, StreamKind, encode,
-    put_quorum_message, reset_code,
+    FollowerBody, FollowerRecord, InterBrokerApi, InterBrokerRequest, MAX_MESSAGE_LEN, Message,
+    PeerName, QuorumOpen, Record as _, ReplicaOpen, ReplicaOpened, ReplicaRoute, Request, Response,
+    StreamKind, encode, put_quorum_message, reset_code,
 };
 
 use crate::certificates::{Authority, Files};
@@ -86,6 +88,54 @@ async fn request(raw: &Raw, request: &Request) -> ErrorCode {
     }
 }
 
+/// Returns a request of each API that an empty cluster can serve, in the current and the old form.
+fn inter_broker_requests() -> [(InterBrokerRequest, Request); 4] {
+    let share = r#"["g",{"ChangeState":[[[[7,7,7,7,7,7,7,7,7,7,7,7,7,7,7,7],0],1,"Earliest"]]}]"#;
+    let query = r#"{"user":null,"address":"127.0.0.1","question":"Topics"}"#;
+    [
+        both_forms(InterBrokerApi::ShareGroup, share),
+        both_forms(InterBrokerApi::ClusterQuery, query),
+        both_forms(InterBrokerApi::Mirror, r#"{"Positions":[]}"#),
+        both_forms(InterBrokerApi::StoreId, "null"),
+    ]
+}
+
+fn both_forms(api: InterBrokerApi, body: &str) -> (InterBrokerRequest, Request) {
+    let observe = |path| Request::Observe { path };
+    let legacy = match api {
+        InterBrokerApi::ShareGroup => observe(format!("/share-groups {body}")),
+        InterBrokerApi::ClusterQuery => observe(format!("/for-people {body}")),
+        InterBrokerApi::Mirror => Request::Mirror(body.to_owned()),
+        InterBrokerApi::StoreId => observe("/store-id".to_owned()),
+    };
+    let request = InterBrokerRequest {
+        api,
+        forward_to: None,
+        body: body.to_owned(),
+    };
+    (request, legacy)
+}
+
+async fn call(raw: &Raw, request: &InterBrokerRequest) -> Response {
+    let mut stream = raw.open(StreamKind::InterBroker, request).await;
+    stream.message::<Response>().await.unwrap().1
+}
+
+/// Connects as broker 2, and waits until broker 1 has joined its cluster.
+async fn peer_of_joined(rig: &Rig, authority: &Authority) -> Raw {
+    let raw = peer(rig, authority, name(TWO, CLUSTER)).await;
+    let metadata = Request::Metadata { topics: None };
+    let joined = async {
+        while request(&raw, &metadata).await != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), joined)
+        .await
+        .unwrap();
+    raw
+}
+
 /// Asserts that a caller that is not an authenticated peer cannot use inter-broker streams.
 async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
     const REFUSED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
@@ -99,6 +149,13 @@ async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
         REFUSED
     );
     assert_eq!(request(raw, &Request::Peer(vec![1])).await, REFUSED);
+    for (current, legacy) in inter_broker_requests() {
+        assert_eq!(
+            refusal(raw, StreamKind::InterBroker, &current).await,
+            REFUSED
+        );
+        assert_ne!(request(raw, &legacy).await, ErrorCode::None, "{legacy:?}");
+    }
     assert_eq!(
         request(raw, &Request::Metrics).await,
         ErrorCode::None,
@@ -170,6 +227,57 @@ async fn invalid_peer_messages_do_no_harm() {
         );
     }
     assert_eq!(request(&two, &Request::Metrics).await, ErrorCode::None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
+    let authority = Authority::new("ours");
+    let rig = member(&authority);
+    let two = peer_of_joined(&rig, &authority).await;
+    for (current, legacy) in inter_broker_requests() {
+        let response = call(&two, &current).await;
+        assert!(
+            matches!(response, Response::Text(_)),
+            "{current:?}: {response:?}"
+        );
+        assert_eq!(two.request(&legacy).await, response);
+    }
+
+    // Broker 3 is unknown, so forwarding fails.
+    let (mut current, _) = both_forms(InterBrokerApi::ShareGroup, r#"["g","ListPartitions"]"#);
+    current.forward_to = Some(THREE);
+    let code = refusal(&two, StreamKind::InterBroker, &current).await;
+    assert_eq!(code, ErrorCode::BrokerNotAvailable);
+    let relayed = r#"["g",{"Relay":[3,"ListPartitions"]}]"#;
+    let (_, legacy) = both_forms(InterBrokerApi::ShareGroup, relayed);
+    assert_eq!(request(&two, &legacy).await, code);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_malformed_inter_broker_request_is_refused() {
+    const INVALID: ErrorCode = ErrorCode::InvalidRequest;
+    let authority = Authority::new("ours");
+    let rig = member(&authority);
+    let two = peer_of_joined(&rig, &authority).await;
+    for (valid, _) in inter_broker_requests() {
+        let truncated = &valid.body[..valid.body.len() - 1];
+        for body in ["", truncated, r#"["g","Unknown"]"#] {
+            let (current, legacy) = both_forms(valid.api, body);
+            assert_eq!(
+                refusal(&two, StreamKind::InterBroker, &current).await,
+                INVALID
+            );
+            // The old form of `StoreId` has no body.
+            if valid.api != InterBrokerApi::StoreId {
+                assert_eq!(request(&two, &legacy).await, INVALID);
+            }
+        }
+    }
+    let other_message = ReplicaRoute { shard: ShardId(0) };
+    assert_eq!(
+        refusal(&two, StreamKind::InterBroker, &other_message).await,
+        INVALID
+    );
 }
 
 /// One of the two shards has the connection, and the other gets a forwarded stream.

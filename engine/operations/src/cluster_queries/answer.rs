@@ -1,27 +1,29 @@
 //! Serves the queries that other brokers forward on behalf of their users.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use millrace_model::{ErrorCode, LogId, Offset};
+use millrace_model::{LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_security::Principal;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::beside;
-use millrace_wire::MAX_MESSAGE_LEN;
+use millrace_shard::shard::services::ServiceFuture;
+use millrace_wire::InterBrokerApi;
 use serde::Serialize;
 
 use super::dead_letters::{as_broker, load_progress};
 use super::question::{
-    AboutBroker, AboutTopic, ClusterQuery, OffsetResult, PATH, Part, Partition, QueryEnvelope,
+    AboutBroker, AboutTopic, ClusterQuery, OffsetResult, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
-use super::{parse, redrive};
-use crate::coordinator::groups::{backup, share};
+use super::{QUICK, READ_TIMEOUT, redrive};
+use crate::coordinator::groups::backup;
+use crate::inter_broker::{Text, TypedRequest, json};
 use crate::observe;
 use crate::operations::readers::Isolation;
-use crate::operations::shared_store;
 use crate::operations::{
     Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
     open_transactions, produce, progress, records, stored_records, timeline,
@@ -39,22 +41,27 @@ const MAX_PLACES: usize = 15_000;
 /// The listener name logged for forwarded queries.
 const LISTENER: &str = "HTTP";
 
-/// Handles a query from another broker. Returns `None` if `path` is not such a query.
-pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
-    if path == shared_store::PATH {
-        return Some(shared_store::answer(shard).await);
-    }
-    let Some(envelope) = path.strip_prefix(PATH) else {
-        return share::answer(shard, path).await;
-    };
-    let envelope: QueryEnvelope<ClusterQuery> = match parse(envelope.to_owned()).await {
-        Ok(envelope) => envelope,
-        // The query is from a later release.
-        Err(error) => {
-            let message = format!("this broker does not support the query: {error}");
-            return Some(Err(Refusal::new(ErrorCode::InvalidRequest, message)));
+impl TypedRequest for QueryEnvelope {
+    /// A [`QueryResult`], whose type depends on the query.
+    type Response = Text;
+
+    const API: InterBrokerApi = InterBrokerApi::ClusterQuery;
+
+    fn timeout(&self) -> Duration {
+        match self.question.is_quick() {
+            true => QUICK,
+            false => READ_TIMEOUT,
         }
-    };
+    }
+
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Refusal>> {
+        Box::pin(async move { Ok(Text(answer(shard, self).await)) })
+    }
+}
+
+/// Performs a query with the permissions of its user. An error is part of the result, so that the
+/// sender does not mistake it for an outage of this broker.
+async fn answer(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
     let user = envelope
         .user
         .and_then(|user| user.parse::<Principal>().ok());
@@ -70,20 +77,13 @@ pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refu
         rights: rules.as_deref().map(Rights::of),
         audit: shard.audit(),
     };
-    let text = match respond(shard, &caller, envelope.question).await {
+    match respond(shard, &caller, envelope.question).await {
         Ok(text) => text,
-        Err(Refusal { code, message }) => encoded(&QueryResult::<()>::Refused {
+        Err(Refusal { code, message }) => json(&QueryResult::<()>::Refused {
             code: code as i16,
             message,
         }),
-    };
-    Some(match text.len() < MAX_MESSAGE_LEN - PATH.len() {
-        true => Ok(text),
-        false => Err(Refusal::new(
-            ErrorCode::MessageTooLarge,
-            "the result is too large for one response",
-        )),
-    })
+    }
 }
 
 async fn respond(
@@ -189,11 +189,7 @@ async fn respond(
 }
 
 fn to_json(answer: impl Serialize) -> Result<String, Refusal> {
-    Ok(encoded(&QueryResult::Answer(answer)))
-}
-
-fn encoded(query_result: &QueryResult<impl Serialize>) -> String {
-    serde_json::to_string(query_result).expect("all map keys are strings")
+    Ok(json(&QueryResult::Answer(answer)))
 }
 
 /// Returns this broker's status.

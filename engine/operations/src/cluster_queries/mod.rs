@@ -16,9 +16,9 @@
 //! **Invariant:** a query names its user, and the serving broker applies that user's permissions as
 //! if the user had connected directly. Queries about dead letters, delays and restores are instead
 //! authorized by the broker that received the request.
-//! **Invariant:** an unresponsive broker delays one request by a second. After that it is reported
+//! **Invariant:** an unresponsive broker delays one read by a second. After that it is reported
 //! as unavailable immediately, and is probed in the background until it returns. It is probed only
-//! while queries arrive.
+//! while queries arrive. Writes neither use nor update that record.
 
 mod answer;
 mod dead_letters;
@@ -34,25 +34,23 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::or;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::collections::HashMap;
-use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
 use millrace_wire::{Request, Response};
 use serde::de::DeserializeOwned;
 
+use crate::inter_broker::{self, Text, parse, with_timeout};
 use crate::operations::{Caller, CallerIdentity};
 
-pub use answer::answer;
 pub use lag::LagHistory;
+pub(crate) use question::QueryEnvelope;
 pub use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
-use question::{PATH, QueryEnvelope, QueryResult, refusal};
+use question::{QueryResult, refusal};
 pub use redrive::{Redrive, Redrives};
 
 /// Timeout for queries that are served from memory.
@@ -163,23 +161,21 @@ impl ClusterQueries {
         broker: BrokerId,
         question: &ClusterQuery,
     ) -> Result<A, Refusal> {
-        self.check_there(broker)?;
         let envelope = QueryEnvelope {
             user: match caller.identity {
                 CallerIdentity::User(user) => Some(user.as_str().to_owned()),
                 CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
             },
             address: caller.address,
-            question,
+            question: question.clone(),
         };
-        let envelope = serde_json::to_string(&envelope).expect("all map keys are strings");
-        let timeout = match question.is_quick() {
-            true => QUICK,
-            false => READ_TIMEOUT,
+        let call = inter_broker::call(&self.shard, broker, envelope);
+        let response = match question.is_write() {
+            true => self.send(broker, call).await,
+            false => self.read(broker, call).await,
         };
-        let path = format!("{PATH}{envelope}");
-        match self.send(broker, &Request::Observe { path }, timeout).await {
-            Ok(Response::Text(text)) => match parse(text).await {
+        match response {
+            Ok(Text(text)) => match parse(text).await {
                 Ok(QueryResult::Answer(answer)) => Ok(answer),
                 Ok(QueryResult::Refused { code, message }) => Err(refusal(code, message)),
                 Err(_) => Err(self.older(broker)),
@@ -187,7 +183,6 @@ impl ClusterQueries {
             // The response of a release that supports no such queries, or not this one.
             Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Err(self.older(broker)),
             Err(refusal) => Err(refusal),
-            Ok(_) => Err(self.older(broker)),
         }
     }
 
@@ -200,48 +195,28 @@ impl ClusterQueries {
         broker: BrokerId,
         path: &str,
     ) -> Result<String, Refusal> {
-        self.check_there(broker)?;
-        let path = path.to_owned();
-        match self
-            .send(broker, &Request::Observe { path }, WATCHED)
-            .await?
-        {
+        let request = Request::Observe {
+            path: path.to_owned(),
+        };
+        let call = Box::pin(async {
+            let peers = self.shard.other_brokers()?;
+            let response = peers.call(broker, ShardId(0), &request);
+            with_timeout(broker, WATCHED, ErrorCode::RequestTimedOut, response).await
+        });
+        match self.read(broker, call).await? {
             Response::Text(text) => Ok(text),
             _ => Err(self.older(broker)),
         }
     }
 
-    async fn send(
+    /// Like [`Self::send`], but fails immediately during a known outage, and records a new one.
+    async fn read<T>(
         self: &Rc<Self>,
         broker: BrokerId,
-        request: &Request,
-        timeout: Duration,
-    ) -> Result<Response, Refusal> {
-        let late = async {
-            sleep(timeout).await;
-            let message = format!("broker {broker} is not responding");
-            Err(Refusal::new(ErrorCode::RequestTimedOut, message))
-        };
-        let Some(peers) = self.shard.peers() else {
-            let message = format!("broker {broker} is not known");
-            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
-        };
-        // Use the short timeout for connecting, whatever the query.
-        let reached = async {
-            let reached = peers.connection(broker, ShardId(0)).await;
-            reached
-                .map(drop)
-                .map_err(|error| Refusal::new(ErrorCode::BrokerNotAvailable, error.to_string()))
-        };
-        let too_far = async {
-            sleep(QUICK).await;
-            let message = format!("broker {broker} is not responding");
-            Err(Refusal::new(ErrorCode::BrokerNotAvailable, message))
-        };
-        let answer = match or(reached, too_far).await {
-            Ok(()) => or(peers.call(broker, ShardId(0), request), late).await,
-            Err(refusal) => Err(refusal),
-        };
+        call: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        self.check_there(broker)?;
+        let answer = self.send(broker, call).await;
         if let Err(why) = &answer
             && is_away(why.code)
         {
@@ -255,8 +230,24 @@ impl ClusterQueries {
         answer
     }
 
-    /// Fails immediately if the broker is known to be unavailable.
-    fn check_there(self: &Rc<Self>, broker: BrokerId) -> Result<(), Refusal> {
+    /// Connects with the short timeout, whatever the query, and then makes the call.
+    async fn send<T>(
+        &self,
+        broker: BrokerId,
+        call: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        self.check_unfenced(broker)?;
+        let code = ErrorCode::BrokerNotAvailable;
+        let connected = async {
+            let peers = self.shard.other_brokers()?;
+            let connection = peers.connection(broker, ShardId(0)).await;
+            connection.map_err(|error| Refusal::new(code, error.to_string()))
+        };
+        with_timeout(broker, QUICK, code, connected).await?;
+        call.await
+    }
+
+    fn check_unfenced(&self, broker: BrokerId) -> Result<(), Refusal> {
         let state = {
             let cluster = self.shard.metadata().cluster();
             cluster.broker(broker).map(|broker| broker.state)
@@ -266,6 +257,12 @@ impl ClusterQueries {
             let message = format!("broker {broker} is unavailable");
             return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
         }
+        Ok(())
+    }
+
+    /// Fails immediately if the broker is known to be unavailable.
+    fn check_there(self: &Rc<Self>, broker: BrokerId) -> Result<(), Refusal> {
+        self.check_unfenced(broker)?;
         let mut all = self.away.borrow_mut();
         let Some(away) = all.get_mut(&broker) else {
             return Ok(());
@@ -334,12 +331,6 @@ impl ClusterQueries {
             }
         }
     }
-}
-
-/// Parses a query or response, on another thread if it is large.
-async fn parse<T: DeserializeOwned + Send + 'static>(text: String) -> serde_json::Result<T> {
-    const ITEM_LEN: usize = 64;
-    beside(text.len() / ITEM_LEN, move || serde_json::from_str(&text)).await
 }
 
 /// Returns whether the code means that a broker did not respond.

@@ -14,7 +14,8 @@ use millrace_replication::Refusal;
 use millrace_shard::join;
 use millrace_shard::shard::pace::beside;
 
-use super::{AT_A_TIME, ClusterQueries, parse};
+use super::{AT_A_TIME, ClusterQueries};
+use crate::inter_broker::parse;
 use crate::observe::{
     self, HistReport, HistoryReport, Page, PageError, Query, Report, SlowReport, TopicFilter,
 };

@@ -1,5 +1,4 @@
-//! The wire format of queries between brokers: JSON after a path prefix that earlier releases
-//! reject.
+//! The wire format of queries between brokers.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +15,13 @@ use crate::operations::produce::NewRecord;
 use crate::operations::records::Position;
 use crate::operations::stored_records::Base64;
 
-/// The prefix that distinguishes queries from other `Observe` paths.
-pub(super) const PATH: &str = "/for-people ";
-
 /// A query and the user it is made for.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct QueryEnvelope<Q> {
+pub(crate) struct QueryEnvelope {
     /// The principal, such as `User:alice`, or `None` if unauthenticated.
     pub(super) user: Option<String>,
     pub(super) address: std::net::IpAddr,
-    pub(super) question: Q,
+    pub(super) question: ClusterQuery,
 }
 
 /// A response or an error.
@@ -110,6 +106,19 @@ impl ClusterQuery {
                 | Self::Changes
                 | Self::Settings
                 | Self::Delays(_)
+        )
+    }
+
+    /// Returns whether the query changes records or groups.
+    pub(super) const fn is_write(&self) -> bool {
+        matches!(
+            self,
+            Self::Commit(..)
+                | Self::DeleteGroup(_)
+                | Self::Produce(..)
+                | Self::Append(..)
+                | Self::Redrive(_)
+                | Self::RestoreOffsets(_)
         )
     }
 }

@@ -42,7 +42,9 @@ use millrace_shard::budget::MemoryBudget;
 use millrace_shard::metrics::Gauge;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Blocked, Service, ServiceFuture};
+use millrace_wire::InterBrokerRequest;
 
+use crate::inter_broker;
 use copy::PartitionCopy;
 pub use requests::answer;
 use source::Source;
@@ -77,6 +79,15 @@ pub fn start(shard: &Rc<Shard>) {
             .for_each(|it| mirrors.follow_topic(shard, it.id));
         Supervisor::wake(shard);
     }
+}
+
+/// Handles another broker's query, which needs current metadata.
+pub(crate) async fn handle_peer_query(
+    shard: &Rc<Shard>,
+    request: InterBrokerRequest,
+) -> Result<String, Refusal> {
+    shard.check_joined()?;
+    inter_broker::handle::<peers::PeerQuery>(shard, request).await
 }
 
 impl Service for Mirrors {

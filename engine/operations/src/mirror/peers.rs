@@ -13,7 +13,7 @@ use millrace_shard::join;
 use millrace_shard::partition::end_unknown;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
-use millrace_wire::{Request, Response};
+use millrace_wire::InterBrokerApi;
 use serde::{Deserialize, Serialize};
 
 use super::definition::MirrorTopic;
@@ -21,6 +21,7 @@ use super::groups::{self, GroupOffsets, Kept};
 use super::supervisor::{GroupsRequest, GroupsResult, Supervision, Supervisor};
 use super::{Mirrors, failure, verify};
 use crate::coordinator::groups::share::peer::{PeerLog, by_leader};
+use crate::inter_broker::{self, TypedRequest};
 use crate::operations::Caller;
 use crate::operations::owners::{call_owner, call_owners};
 
@@ -44,6 +45,22 @@ pub(super) enum PeerQuery {
     Supervision(String),
     /// To the supervisor.
     CopyGroups(GroupsRequest),
+}
+
+impl TypedRequest for PeerQuery {
+    type Response = PeerAnswer;
+
+    const API: InterBrokerApi = InterBrokerApi::Mirror;
+    /// The code of [`failure`], which clients do not retry.
+    const TIMEOUT_CODE: ErrorCode = ErrorCode::PolicyViolation;
+
+    fn timeout(&self) -> Duration {
+        TIMEOUT
+    }
+
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerAnswer, Refusal>> {
+        Box::pin(serve(shard, self))
+    }
 }
 
 /// The response to a [`PeerQuery`].
@@ -122,25 +139,8 @@ pub(super) async fn call(
     broker: Option<BrokerId>,
     query: PeerQuery,
 ) -> Result<PeerAnswer, Refusal> {
-    match broker {
-        None => Err(Refusal::new(
-            ErrorCode::LeaderNotAvailable,
-            "the partition has no leader",
-        )),
-        Some(broker) if broker == shard.broker() => Box::pin(serve(shard, query)).await,
-        Some(broker) => {
-            let peers = shard.peers().ok_or_else(unexpected)?;
-            let request = Request::Mirror(serde_json::to_string(&query).expect("it has no maps"));
-            let late = async {
-                sleep(TIMEOUT).await;
-                Err(failure(format!("broker {broker} does not respond")))
-            };
-            match or(Box::pin(peers.call(broker, ShardId(0), &request)), late).await? {
-                Response::Text(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
-                _ => Err(unexpected()),
-            }
-        }
-    }
+    let no_leader = || Refusal::new(ErrorCode::LeaderNotAvailable, "the partition has no leader");
+    inter_broker::call(shard, broker.ok_or_else(no_leader)?, query).await
 }
 
 pub(super) fn as_broker(shard: &Shard) -> Caller<'_> {

@@ -1,23 +1,49 @@
 //! Checks that all brokers use the same object store. Their URLs do not show it: a directory may be
 //! local to each machine, and one bucket may have several addresses.
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future::or;
-use millrace_model::{ErrorCode, ShardId};
+use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
-use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
+use millrace_shard::shard::services::ServiceFuture;
 use millrace_shard::shard::tiering::document::StoreError;
-use millrace_wire::{Request, Response};
+use millrace_wire::InterBrokerApi;
+use serde::{Deserialize, Serialize};
+
+use crate::inter_broker::{Text, TypedRequest, call_remote};
 
 /// Maximum concurrent queries, and the timeout of each.
 const AT_A_TIME: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The `Observe` path of the query.
-pub(crate) const PATH: &str = "/store-id";
+/// Requests the ID of a broker's store, which is empty if the broker has no usable store.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoreIdRequest;
+
+impl TypedRequest for StoreIdRequest {
+    type Response = Text;
+
+    const API: InterBrokerApi = InterBrokerApi::StoreId;
+
+    fn timeout(&self) -> Duration {
+        TIMEOUT
+    }
+
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Refusal>> {
+        Box::pin(async move {
+            match shard.store_id().await {
+                Ok(id) => Ok(Text(id.to_string())),
+                Err(StoreError::Refused(_)) => Ok(Text(String::new())),
+                Err(StoreError::Unavailable(why)) => {
+                    Err(Refusal::new(ErrorCode::KafkaStorageError, why))
+                }
+            }
+        })
+    }
+}
 
 /// Fails if this broker's store is refused, or an active broker has another one or none. Brokers
 /// that do not respond in time are skipped.
@@ -30,21 +56,10 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
             .filter(|id| *id != shard.broker() && cluster.is_active(*id))
             .collect()
     };
-    let (own, request) = (
-        &own,
-        &Request::Observe {
-            path: PATH.to_owned(),
-        },
-    );
-    let queries = others.into_iter().map(|broker| {
-        let differs = async move {
-            let response = shard.peers()?.call(broker, ShardId(0), request).await;
-            matches!(response, Ok(Response::Text(id)) if id != *own).then_some(broker)
-        };
-        or(differs, async {
-            sleep(TIMEOUT).await;
-            None
-        })
+    let own = &own;
+    let queries = others.into_iter().map(|broker| async move {
+        let response = call_remote(shard, broker, StoreIdRequest).await;
+        matches!(response, Ok(Text(id)) if id != *own).then_some(broker)
     });
     match join::all(queries, AT_A_TIME)
         .await
@@ -58,14 +73,5 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
              remote.storage.url, and put a directory on a shared file system",
             shard.broker()
         ))),
-    }
-}
-
-/// Returns the ID of this broker's store, or an empty text if it has no usable one.
-pub(crate) async fn answer(shard: &Shard) -> Result<String, Refusal> {
-    match shard.store_id().await {
-        Ok(id) => Ok(id.to_string()),
-        Err(StoreError::Refused(_)) => Ok(String::new()),
-        Err(StoreError::Unavailable(why)) => Err(Refusal::new(ErrorCode::KafkaStorageError, why)),
     }
 }

@@ -6,7 +6,8 @@ use millrace_controller::QUIC_LISTENER;
 use millrace_model::{ErrorCode, LogId, Offset, ProducerEpoch};
 use millrace_net::transport::SendStream;
 use millrace_operations::backup;
-use millrace_operations::cluster_queries::{self, ClusterQueries};
+use millrace_operations::cluster_queries::ClusterQueries;
+use millrace_operations::inter_broker::legacy;
 use millrace_operations::observe::{self, PageError};
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::readers::Isolation;
@@ -43,10 +44,23 @@ pub(super) async fn serve(
     caller: Caller<'_>,
     from: &NativeConnection,
     request: Request,
+    send: SendStream,
+) {
+    let response = match caller.broker().and_then(|_| legacy::decode(&request)) {
+        Some(request) => super::peers::answer(&shard, &caller, request).await,
+        None => answer(&shard, &caller, from, request).await,
+    };
+    respond(&shard, response, send).await;
+}
+
+/// Sends a response and ends its stream.
+pub(super) async fn respond(
+    shard: &Shard,
+    response: Result<Response, Refusal>,
     mut send: SendStream,
 ) {
     let encoded = async {
-        let response = answer(&shard, &caller, from, request).await?;
+        let response = response?;
         let encoding = beside(items(&response), move || {
             encode(StreamKind::Control, &response)
         });
@@ -158,11 +172,6 @@ async fn answer(
         Request::Observe { path } => {
             let about = observe::problems_topic(&path).map_or(Resource::CLUSTER, Resource::topic);
             caller.may(Operation::Describe, about)?;
-            if caller.broker().is_some()
-                && let Some(answer) = cluster_queries::answer(shard, &path).await
-            {
-                return answer.map(Response::Text);
-            }
             observe(shard, caller, &path).await
         }
         Request::Cluster(requested) => cluster::answer(shard, caller, requested).await,

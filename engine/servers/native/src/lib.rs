@@ -44,8 +44,8 @@ use millrace_security::requirements::NativeApi;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::shard::Shard;
 use millrace_wire::{
-    ChunkQueue, ConsumeOpen, DecodeError, ProduceOpen, QueueOpen, QuorumOpen, ReplicaOpen,
-    ReplicaRoute, Request, StreamKind, TransactionalProduceOpen,
+    ChunkQueue, ConsumeOpen, DecodeError, InterBrokerRequest, ProduceOpen, QueueOpen, QuorumOpen,
+    ReplicaOpen, ReplicaRoute, Request, StreamKind, TransactionalProduceOpen,
 };
 
 use allowance::StreamLimit;
@@ -186,6 +186,13 @@ async fn serve_stream(
                 named(Work::Control, Box::pin(answering)).await;
             }
         },
+        Opened::InterBroker((request, _)) => {
+            let answering = async {
+                let response = peers::answer(&shard, &caller, request).await;
+                control::respond(&shard, response, send).await;
+            };
+            named(Work::Control, Box::pin(answering)).await;
+        }
         Opened::Produce((open, rest)) => {
             let doing = Work::Produce.on(open.log());
             let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
@@ -245,6 +252,7 @@ async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opene
     }
     Ok(match preface.kind {
         StreamKind::Control => Opened::Control(opening.message(incoming).await?),
+        StreamKind::InterBroker => Opened::InterBroker(opening.message(incoming).await?),
         StreamKind::Produce => {
             let (open, rest) = opening.message::<ProduceOpen>(incoming).await?;
             Opened::Produce((open.into(), rest))
@@ -270,6 +278,7 @@ async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opene
 /// A stream's opening message and the bytes that followed it.
 enum Opened {
     Control((Request, ChunkQueue)),
+    InterBroker((InterBrokerRequest, ChunkQueue)),
     Produce((produce::StreamRequest, ChunkQueue)),
     Consume((ConsumeOpen, ChunkQueue), StreamKind),
     Queue((QueueOpen, ChunkQueue)),
@@ -285,6 +294,7 @@ impl Opened {
             Self::Produce((wanted, _)) => Some(wanted.need()),
             Self::Consume((open, _), _) => Some(consume::need(open)),
             Self::Control(_)
+            | Self::InterBroker(_)
             | Self::Queue(_)
             | Self::Quorum(_)
             | Self::ReplicaRoute(_)
@@ -316,7 +326,9 @@ impl Opened {
                 _ => true,
             },
             Self::Produce(_) | Self::Consume(..) | Self::Queue(_) => true,
-            Self::Quorum(_) | Self::ReplicaRoute(_) | Self::Replicate(_) => false,
+            Self::InterBroker(_) | Self::Quorum(_) | Self::ReplicaRoute(_) | Self::Replicate(_) => {
+                false
+            }
         }
     }
 }

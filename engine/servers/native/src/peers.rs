@@ -1,5 +1,5 @@
-//! Streams from other brokers of the cluster: metadata quorum messages and controller requests. The
-//! peer has already authenticated by certificate.
+//! Streams from other brokers of the cluster: metadata quorum messages, controller requests and
+//! inter-broker requests. The peer has already authenticated by certificate.
 
 use std::rc::Rc;
 
@@ -7,11 +7,15 @@ use bytes::Bytes;
 use millrace_controller::ControllerClient;
 use millrace_model::{BrokerId, ClusterId, ErrorCode};
 use millrace_net::transport::SendStream;
+use millrace_operations::inter_broker_apis;
+use millrace_operations::operations::Caller;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::FoundingClaim;
 use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
-use millrace_wire::{ChunkQueue, QuorumOpen, QuorumReader, Response, StreamKind};
+use millrace_wire::{
+    ChunkQueue, InterBrokerRequest, QuorumOpen, QuorumReader, Response, StreamKind,
+};
 
 use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
 
@@ -48,6 +52,18 @@ pub(super) fn no_broker() -> Refusal {
         ErrorCode::ClusterAuthorizationFailed,
         "only a broker of this cluster, authenticated by certificate, may send this request",
     )
+}
+
+/// Authorizes and handles an inter-broker request.
+pub(super) async fn answer(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    request: InterBrokerRequest,
+) -> Result<Response, Refusal> {
+    caller.broker().ok_or_else(no_broker)?;
+    inter_broker_apis::dispatch(shard, request)
+        .await
+        .map(Response::Text)
 }
 
 /// Hands the messages of a quorum stream to the controller until the peer ends it or the shard drains.

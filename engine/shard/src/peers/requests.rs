@@ -1,10 +1,12 @@
 //! Sends one request to a shard of another broker on a dedicated stream, and reads the response.
 
+use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::RecvStream;
 use millrace_replication::Refusal;
 use millrace_wire::{
-    DecodeError, MessageReader, Request, Response, StreamKind, encode, reset_error,
+    DecodeError, EncodeError, InterBrokerRequest, MessageReader, Request, Response, StreamKind,
+    encode, reset_error,
 };
 use quinn::ReadError;
 
@@ -26,9 +28,32 @@ impl Peers {
         shard: ShardId,
         request: &Request,
     ) -> Result<Response, Refusal> {
+        self.exchange(to, shard, encode(StreamKind::Control, request))
+            .await
+    }
+
+    /// Like [`Self::call`], for a request that only brokers may send.
+    ///
+    /// # Errors
+    /// The same as [`Self::call`].
+    pub async fn call_inter_broker(
+        &self,
+        to: BrokerId,
+        shard: ShardId,
+        request: &InterBrokerRequest,
+    ) -> Result<Response, Refusal> {
+        self.exchange(to, shard, encode(StreamKind::InterBroker, request))
+            .await
+    }
+
+    async fn exchange(
+        &self,
+        to: BrokerId,
+        shard: ShardId,
+        request: Result<Bytes, EncodeError>,
+    ) -> Result<Response, Refusal> {
         let connection = self.connection(to, shard).await;
         let connection = connection.map_err(|error| not_reached(&error))?;
-        let request = encode(StreamKind::Control, request);
         let request =
             request.map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
         let lost = |reason: String| {

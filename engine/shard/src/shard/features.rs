@@ -1,19 +1,19 @@
 //! Raises the cluster's feature level when a feature is first used.
 
 use millrace_replication::Refusal;
-use millrace_replication::cluster::{Command, FEATURE_LEVELS};
+use millrace_replication::cluster::{Command, FEATURE_LEVELS, MIRRORS};
 
 use super::Shard;
 
 impl Shard {
     /// Returns a feature level that every broker supports. The cluster's own level rises only when
     /// a feature is first used, so it can be lower.
-    pub(super) fn supported_feature_level(&self) -> u16 {
-        let (cluster, latest) = (self.metadata.cluster(), FEATURE_LEVELS.most);
-        match cluster.check_feature_level(latest) {
-            Ok(()) => latest,
-            Err(_) => cluster.feature_level(),
-        }
+    pub fn supported_feature_level(&self) -> u16 {
+        let cluster = self.metadata.cluster();
+        // With brokers from before `MIRRORS`, only the cluster's own level is relied on.
+        (MIRRORS..=FEATURE_LEVELS.most)
+            .rfind(|level| cluster.check_feature_level(*level).is_ok())
+            .unwrap_or_else(|| cluster.feature_level())
     }
 
     /// Raises the feature level to `level`, unless it is already that high. Brokers that do not

@@ -128,7 +128,11 @@ impl Shard {
         Ok(peers)
     }
 
-    fn other_brokers(&self) -> Result<&Peers, Refusal> {
+    /// Returns the connections to the other brokers.
+    ///
+    /// # Errors
+    /// `BROKER_NOT_AVAILABLE` on a standalone broker.
+    pub fn other_brokers(&self) -> Result<&Peers, Refusal> {
         let alone = || Refusal::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
         self.peers().ok_or_else(alone)
     }

@@ -255,6 +255,7 @@ impl Serving {
             StreamKind::Replicate
             | StreamKind::Quorum
             | StreamKind::ReplicaRoute
+            | StreamKind::InterBroker
             | StreamKind::Queue
             | StreamKind::ConsumeReplica
             | StreamKind::ConsumeUncommitted

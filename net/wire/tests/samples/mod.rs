@@ -289,6 +289,13 @@ pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
     all.push(("quorum_open.founded".into(), founded));
     all.push(transactions::open());
     all.extend(queues::encoded());
+    let request = millrace_wire::InterBrokerRequest {
+        api: millrace_wire::InterBrokerApi::StoreId,
+        forward_to: Some(BrokerId(2)),
+        body: "null".into(),
+    };
+    let bytes = encode(StreamKind::InterBroker, &request).unwrap();
+    all.push(("inter_broker".into(), bytes));
     all.into_iter()
         .map(|(name, bytes)| (name, bytes.to_vec()))
         .collect()

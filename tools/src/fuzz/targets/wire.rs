@@ -7,10 +7,10 @@ use millrace_model::{
 };
 use millrace_wire::{
     Ack, Acks, BrokerInfo, ClusterAsk, ConsumeOpen, ConsumeOpened, FollowerBody, FollowerRecord,
-    LeaderBody, LeaderRecord, Message, Metadata, OffsetSpec, PREFACE_LEN, PartitionLeader,
-    PartitionReplicas, PartitionState, ProduceOpen, ProduceOpened, Record, ReplicaMark, Request,
-    Response, StreamKind, Topic, TopicConfig, TopicDescription, WireError, encode, fuzz,
-    put_quorum_message,
+    InterBrokerApi, InterBrokerRequest, LeaderBody, LeaderRecord, Message, Metadata, OffsetSpec,
+    PREFACE_LEN, PartitionLeader, PartitionReplicas, PartitionState, ProduceOpen, ProduceOpened,
+    Record, ReplicaMark, Request, Response, StreamKind, Topic, TopicConfig, TopicDescription,
+    WireError, encode, fuzz, put_quorum_message,
 };
 
 use super::super::Target;
@@ -195,6 +195,14 @@ fn messages() -> Vec<Vec<u8>> {
             },
         ),
         encoded(kind, &opened),
+        encoded(
+            kind,
+            &InterBrokerRequest {
+                api: InterBrokerApi::ShareGroup,
+                forward_to: Some(BrokerId(2)),
+                body: r#"["g","ListPartitions"]"#.into(),
+            },
+        ),
     ];
     let requests = requests()
         .iter()

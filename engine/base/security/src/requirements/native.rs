@@ -124,9 +124,10 @@ impl NativeApi {
             | StreamKind::ConsumeUncommitted
             | StreamKind::ConsumeReplicaUncommitted => Some(Self::Consume),
             StreamKind::Queue => Some(Self::ConsumeQueue),
-            StreamKind::Replicate | StreamKind::ReplicaRoute | StreamKind::Quorum => {
-                Some(Self::BetweenBrokers)
-            }
+            StreamKind::Replicate
+            | StreamKind::ReplicaRoute
+            | StreamKind::Quorum
+            | StreamKind::InterBroker => Some(Self::BetweenBrokers),
         }
     }
 
@@ -350,7 +351,11 @@ mod tests {
             NativeApi::of(&Request::Peer(Vec::new())),
             NativeApi::BetweenBrokers
         );
-        for kind in [StreamKind::Replicate, StreamKind::Quorum] {
+        for kind in [
+            StreamKind::Replicate,
+            StreamKind::Quorum,
+            StreamKind::InterBroker,
+        ] {
             assert_eq!(NativeApi::of_stream(kind), Some(NativeApi::BetweenBrokers));
         }
     }

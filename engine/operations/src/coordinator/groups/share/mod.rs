@@ -18,8 +18,6 @@ use millrace_shard::shard::Shard;
 use super::{GroupMachine, call, failed};
 use crate::coordinator::Coordinator;
 
-pub use peer::answer;
-
 /// Starts a task that sends a group's pending changes.
 pub(super) fn send_changes(
     shard: &Rc<Shard>,

@@ -1,30 +1,22 @@
-//! The messages between brokers about share groups: JSON after a path prefix, like the queries of
-//! the console. Only brokers may send them, and the sender has authorized its client.
-//!
-//! If the direct link is down, a third broker relays the message. Each attempt takes one route.
+//! The requests between brokers about share groups. The sender has authorized its client.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future::or;
 use millrace_groups::share::{STATE_CHANGE_TIMEOUT_MS, ShareOperation, StartOffset};
 use millrace_groups::{self as groups, Client};
-use millrace_model::{
-    BrokerId, ErrorCode, LogId, Offset, PartitionId, ShardId, Timestamp, TopicId,
-};
+use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
 use millrace_replication::Refusal;
-use millrace_runtime::sleep;
-use millrace_shard::peers::{Peers, unexpected_response};
+use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
-use millrace_wire::{Request, Response};
+use millrace_shard::shard::services::ServiceFuture;
+use millrace_wire::InterBrokerApi;
 use serde::{Deserialize, Serialize};
 
 use crate::coordinator::groups::Groups;
+use crate::inter_broker::{TypedRequest, call};
 use crate::queues::{self, StateChange, StateEpoch, Statistics};
-
-/// The prefix that distinguishes these messages from other `Observe` paths.
-const PATH: &str = "/share-groups ";
 
 /// Maximum partitions in one message to a leader.
 pub(super) const MAX_PARTITIONS: usize = 500;
@@ -37,6 +29,31 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Timeout for a coordinator, which may have to load before it waits for the leaders.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(STATE_CHANGE_TIMEOUT_MS as u64 + 6_000);
+
+/// A group ID and a request about that group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ShareRequest(String, PeerRequest);
+
+impl TypedRequest for ShareRequest {
+    type Response = PeerResponse;
+
+    const API: InterBrokerApi = InterBrokerApi::ShareGroup;
+    const USES_RELAY: bool = true;
+
+    fn timeout(&self) -> Duration {
+        match self.1 {
+            PeerRequest::ChangeState(_) | PeerRequest::Statistics(_) => LEADER_TIMEOUT,
+            PeerRequest::ListPartitions
+            | PeerRequest::Reset(_)
+            | PeerRequest::DeleteTopics(_)
+            | PeerRequest::Restore(_) => COORDINATOR_TIMEOUT,
+        }
+    }
+
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerResponse, Refusal>> {
+        Box::pin(async move { serve(shard, &self.0, self.1).await })
+    }
+}
 
 /// A request about one group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,8 +70,6 @@ pub(crate) enum PeerRequest {
     DeleteTopics(Vec<[u8; 16]>),
     /// To the coordinator.
     Restore(Vec<PeerLog>),
-    /// To any broker, which sends the request directly to the broker with this ID.
-    Relay(u32, Box<Self>),
 }
 
 /// A response, of which each request uses one field at most.
@@ -118,15 +133,6 @@ impl From<PeerLog> for LogId {
     }
 }
 
-/// Handles another broker's message. Returns `None` if `path` is not about share groups.
-pub async fn answer(shard: &Rc<Shard>, path: &str) -> Option<Result<String, Refusal>> {
-    let message = serde_json::from_str::<(String, PeerRequest)>(path.strip_prefix(PATH)?);
-    Some(match message {
-        Ok((group, request)) => serve(shard, &group, request).await.map(|it| json(&it)),
-        Err(error) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
-    })
-}
-
 /// Splits items into one list for each message, with the leader of their partitions.
 pub(crate) fn by_leader<T: Clone>(
     shard: &Shard,
@@ -162,7 +168,7 @@ pub(crate) async fn call_leader(
             ErrorCode::LeaderNotAvailable,
             "the partition currently has no leader",
         ),
-        Some(leader) => match call(shard, leader, group, request, LEADER_TIMEOUT).await {
+        Some(leader) => match call(shard, leader, ShareRequest(group.to_owned(), request)).await {
             Ok(response) if response.results.len() == count => {
                 let refusal = |(code, message): (i16, String)| {
                     Refusal::new(ErrorCode::from_i16(code), message)
@@ -187,7 +193,7 @@ pub(crate) async fn call_coordinator(
     request: PeerRequest,
 ) -> Result<PeerResponse, Refusal> {
     let coordinator = Groups::of(shard).coordinator_of(group).await?;
-    let response = call(shard, coordinator, group, request, COORDINATOR_TIMEOUT).await;
+    let response = call(shard, coordinator, ShareRequest(group.to_owned(), request)).await;
     response.map_err(|refusal| match refusal.code {
         ErrorCode::BrokerNotAvailable => {
             Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message)
@@ -196,64 +202,12 @@ pub(crate) async fn call_coordinator(
     })
 }
 
-async fn call(
-    shard: &Rc<Shard>,
-    broker: BrokerId,
-    group: &str,
-    request: PeerRequest,
-    timeout: Duration,
-) -> Result<PeerResponse, Refusal> {
-    let Some(peers) = shard.peers().filter(|_| broker != shard.broker()) else {
-        return serve(shard, group, request).await;
-    };
-    let (to, request) = match shard.relay_for(broker, ShardId(0)).await {
-        Some(relay) => (relay, PeerRequest::Relay(broker.0, Box::new(request))),
-        None => ((broker, ShardId(0)), request),
-    };
-    send(peers, to, group, &request, timeout).await
-}
-
-async fn send(
-    peers: &Peers,
-    (broker, shard): (BrokerId, ShardId),
-    group: &str,
-    request: &PeerRequest,
-    timeout: Duration,
-) -> Result<PeerResponse, Refusal> {
-    let path = format!("{PATH}{}", json(&(group, request)));
-    let late = async {
-        sleep(timeout).await;
-        let message = format!("broker {broker} is not responding");
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
-    };
-    match or(peers.call(broker, shard, &Request::Observe { path }), late).await? {
-        Response::Text(text) => serde_json::from_str(&text)
-            .map_err(|error| unexpected_response(broker, &error.to_string())),
-        other => Err(unexpected_response(
-            broker,
-            &format!("it answered {other:?}"),
-        )),
-    }
-}
-
 async fn serve(
     shard: &Rc<Shard>,
     group: &str,
     request: PeerRequest,
 ) -> Result<PeerResponse, Refusal> {
     let operation = match request {
-        PeerRequest::Relay(broker, request) => {
-            let broker = BrokerId(broker);
-            let peers = shard.reach(broker, ShardId(0)).await?;
-            return send(
-                peers,
-                (broker, ShardId(0)),
-                group,
-                &request,
-                COORDINATOR_TIMEOUT,
-            )
-            .await;
-        }
         PeerRequest::ChangeState(changes) => {
             let changes = changes
                 .into_iter()
@@ -319,8 +273,4 @@ fn leader_response(
 
 fn state_change(start: Option<PeerStart>) -> StateChange {
     start.map_or(StateChange::Delete, |it| StateChange::Initialize(it.into()))
-}
-
-fn json(message: &impl Serialize) -> String {
-    serde_json::to_string(message).expect("the messages contain no maps")
 }
