@@ -55,6 +55,6 @@ mod world;
 pub use planted::Planted;
 pub use runner::{
     Failure, Report, RunHistory, run_every_journaled_prefix, run_every_prefix, run_history,
-    run_journaled_history, run_many, run_many_of,
+    run_journaled_history, run_many,
 };
 pub use trace::{Trace, Violation};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
-use millrace_sim::Failure;
 use millrace_sim::brokers::{self, Load};
+use millrace_sim::{Failure, run_history, run_journaled_history};
 
 /// Simulate random crashes and faults and check Millrace's guarantees. Without a subcommand, the
 /// simulation covers the log; with `cluster`, a whole cluster.
@@ -78,46 +78,24 @@ impl Histories {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (command, result) = match &arguments.what {
-        None => (
-            "millrace-sim",
-            run_log(millrace_sim::run_history, &arguments.log),
-        ),
-        Some(Simulation::Journal(histories)) => (
-            "millrace-sim journal",
-            run_log(millrace_sim::run_journaled_history, histories),
-        ),
-        Some(Simulation::Cluster(histories)) => (
-            "millrace-sim cluster",
-            run_brokers(Load::Cluster, histories),
-        ),
-        Some(Simulation::Brokers(histories)) => (
-            "millrace-sim brokers",
-            run_brokers(Load::Records, histories),
-        ),
-        Some(Simulation::Queues(histories)) => {
-            ("millrace-sim queues", run_brokers(Load::Queues, histories))
+        None => ("", run_log(run_history, &arguments.log)),
+        Some(Simulation::Journal(it)) => (" journal", run_log(run_journaled_history, it)),
+        Some(Simulation::Cluster(it)) => (" cluster", run_brokers(Load::Cluster, it)),
+        Some(Simulation::Brokers(it)) => (" brokers", run_brokers(Load::Records, it)),
+        Some(Simulation::Queues(it)) => (" queues", run_brokers(Load::Queues, it)),
+        Some(Simulation::Tiering(it)) => (" tiering", run_brokers(Load::Tiering, it)),
+        Some(Simulation::Damage(it)) => (" damage", run_brokers(Load::Damage, it)),
+        Some(Simulation::Stalls(it)) => (" stalls", run_brokers(Load::Stalls, it)),
+        Some(Simulation::Transactions(it)) => {
+            (" transactions", run_brokers(Load::Transactions, it))
         }
-        Some(Simulation::Tiering(histories)) => (
-            "millrace-sim tiering",
-            run_brokers(Load::Tiering, histories),
-        ),
-        Some(Simulation::Damage(histories)) => {
-            ("millrace-sim damage", run_brokers(Load::Damage, histories))
-        }
-        Some(Simulation::Stalls(histories)) => {
-            ("millrace-sim stalls", run_brokers(Load::Stalls, histories))
-        }
-        Some(Simulation::Transactions(histories)) => (
-            "millrace-sim transactions",
-            run_brokers(Load::Transactions, histories),
-        ),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("{failure}");
             eprintln!(
-                "reproduce with: {command} --histories 1 --trace --seed {}",
+                "reproduce with: millrace-sim{command} --histories 1 --trace --seed {}",
                 failure.seed
             );
             ExitCode::FAILURE
@@ -131,7 +109,7 @@ fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), B
     }
     with_bar(histories, |jobs, bar| {
         let (first, count) = (histories.seed, histories.histories);
-        millrace_sim::run_many_of(run, first, count, jobs, || bar.inc(1))
+        millrace_sim::run_many(run, first, count, jobs, || bar.inc(1))
     })?;
     eprintln!(
         "{} histories from seed {}: all passed",

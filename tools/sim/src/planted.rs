@@ -42,12 +42,7 @@ macro_rules! places {
                 }
             }
 
-            /// Removes the fault from the current thread.
-            pub fn take_away(self) {
-                match self {
-                    $(Self::$variant(_) => $place::plant(None),)+
-                }
-            }
+
         }
     };
 }

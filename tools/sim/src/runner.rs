@@ -49,15 +49,10 @@ const SHORT_LIVED: u64 = 4;
 /// # Errors
 /// [`Failure`] with the first violation, or with the message of a panic.
 pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
-    let trace = Rc::new(Trace::new(keep_all));
     match seed % COMPACTED {
-        0 => caught(seed, &trace, compaction::run)?,
-        _ => caught(seed, &trace, history::run)?,
+        0 => reported(seed, keep_all, compaction::run),
+        _ => reported(seed, keep_all, history::run),
     }
-    Ok(Report {
-        hash: trace.hash(),
-        lines: trace.lines(),
-    })
 }
 
 /// Like [`run_history`], with logs that share a journal.
@@ -65,15 +60,10 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
 /// # Errors
 /// Same as [`run_history`].
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
-    let trace = Rc::new(Trace::new(keep_all));
     match seed % SHORT_LIVED {
-        0 => caught(seed, &trace, short_incarnations::run)?,
-        _ => caught(seed, &trace, history::run_journaled)?,
+        0 => reported(seed, keep_all, short_incarnations::run),
+        _ => reported(seed, keep_all, history::run_journaled),
     }
-    Ok(Report {
-        hash: trace.hash(),
-        lines: trace.lines(),
-    })
 }
 
 /// Runs a workload without faults, then opens and checks the disk after each prefix of its writes.
@@ -93,7 +83,21 @@ pub fn run_every_journaled_prefix(seed: u64) -> Result<usize, Box<Failure>> {
     caught(seed, &Rc::new(Trace::new(false)), prefix::run_journaled)
 }
 
-fn caught<T>(
+fn reported(
+    seed: u64,
+    keep_all: bool,
+    run: fn(u64, Rc<Trace>) -> Result<(), Violation>,
+) -> Result<Report, Box<Failure>> {
+    let trace = Rc::new(Trace::new(keep_all));
+    caught(seed, &trace, run)?;
+    Ok(Report {
+        hash: trace.hash(),
+        lines: trace.lines(),
+    })
+}
+
+/// Runs a history of any simulator, and turns a violation or a panic into a [`Failure`].
+pub(super) fn caught<T>(
     seed: u64,
     trace: &Rc<Trace>,
     run: impl FnOnce(u64, Rc<Trace>) -> Result<T, Violation>,
@@ -120,19 +124,6 @@ pub type RunHistory = fn(u64, bool) -> Result<Report, Box<Failure>>;
 /// # Errors
 /// The failure with the lowest seed among those observed.
 pub fn run_many(
-    first: u64,
-    histories: u64,
-    jobs: usize,
-    done: impl Fn() + Sync,
-) -> Result<(), Box<Failure>> {
-    run_many_of(run_history, first, histories, jobs, done)
-}
-
-/// Like [`run_many`], with a custom function for each history.
-///
-/// # Errors
-/// Same as [`run_many`].
-pub fn run_many_of(
     run: RunHistory,
     first: u64,
     histories: u64,
@@ -192,7 +183,7 @@ fn keep_lowest(failed: &Mutex<Option<Box<Failure>>>, failure: Box<Failure>) {
     }
 }
 
-pub(super) fn message(panic: &(dyn std::any::Any + Send)) -> &str {
+fn message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("no message")

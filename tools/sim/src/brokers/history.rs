@@ -3,7 +3,6 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ use super::transactor::{Flow, Transactor};
 use super::transient_topics;
 use super::watcher::Watcher;
 use crate::Failure;
-use crate::runner::message;
+use crate::runner::caught;
 use crate::trace::{Violation, ensure};
 
 /// The timeout for the cluster to start and create its topic.
@@ -118,18 +117,7 @@ pub struct Summary {
 /// # Errors
 /// [`Failure`] with the first violation, or the message of a panic.
 pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
-    let ran = catch_unwind(AssertUnwindSafe(|| History::run(load, seed)));
-    let violation = match ran {
-        Ok(Ok(summary)) => return Ok(summary),
-        Ok(Err(violation)) => violation.0,
-        Err(panic) => format!("panic: {}", message(panic.as_ref())),
-    };
-    let lines = Vec::new();
-    Err(Box::new(Failure {
-        seed,
-        violation,
-        lines,
-    }))
+    caught(seed, &Rc::default(), |seed, _| History::run(load, seed))
 }
 
 /// A handle to a consumer of one partition.
@@ -697,13 +685,6 @@ impl History {
             }
         });
         let end = self.world.age() + SETUP;
-        while !created.is_there() {
-            ensure!(
-                self.world.age() < end,
-                "the cluster has no topic after {SETUP:?}"
-            );
-            self.pass(LOOK)?;
-        }
-        Ok(())
+        self.wait_for(&created, end, "the cluster has no topic")
     }
 }

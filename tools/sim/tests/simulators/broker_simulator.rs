@@ -6,35 +6,33 @@ use millrace_sim::brokers::{self, Fault, Load};
 /// The number of histories that a debug build runs in seconds. The release binary runs thousands.
 const HISTORIES: u64 = 4;
 
+fn run_many(load: Load, first: u64, histories: u64) -> brokers::Total {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    let total = brokers::run_many(load, first, histories, jobs, || {});
+    total.unwrap_or_else(|failure| panic!("{failure}"))
+}
+
 #[test]
 fn every_history_keeps_what_was_promised_and_heals() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Records, 0, HISTORIES, jobs, || {}) {
-        Ok(total) => assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}"),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Records, 0, HISTORIES);
+    assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
 }
 
 #[test]
 fn transactions_are_whole_or_not_at_all() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // The number of commits varies widely with a history's faults.
     let histories = 6 * HISTORIES;
-    match brokers::run_many(Load::Transactions, 0, histories, jobs, || {}) {
-        Ok(total) => assert!(total.sum.transactions > 10 * histories, "{total}"),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Transactions, 0, histories);
+    assert!(total.sum.transactions > 10 * histories, "{total}");
 }
 
 #[test]
 fn a_cluster_keeps_what_was_promised_while_people_change_it() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // Product changes alter the histories, so further seeds run until both changes have occurred.
     let mut missing = vec![Fault::Reassignment, Fault::Decommission];
     for round in 0..10 {
         let first = 14 + round * HISTORIES;
-        let total = brokers::run_many(Load::Cluster, first, HISTORIES, jobs, || {});
-        let total = total.unwrap_or_else(|failure| panic!("{failure}"));
+        let total = run_many(Load::Cluster, first, HISTORIES);
         assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
         assert!(total.sum.commits > 10 * HISTORIES, "{total}");
         missing.retain(|fault| total.sum.faults.count(*fault) == 0);
@@ -47,12 +45,9 @@ fn a_cluster_keeps_what_was_promised_while_people_change_it() {
 
 #[test]
 fn one_faulty_broker_does_not_stall_producers() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     // Each kind of fault once.
-    match brokers::run_many(Load::Stalls, 0, 9, jobs, || {}) {
-        Ok(total) => assert_eq!(total.sum.faults.count(Fault::HungDisk), 1, "{total}"),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Stalls, 0, 9);
+    assert_eq!(total.sum.faults.count(Fault::HungDisk), 1, "{total}");
 }
 
 #[test]
@@ -75,20 +70,14 @@ fn a_lost_response_does_not_repeat_dead_letters() {
 
 #[test]
 fn queues_and_delays_survive_faults() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Queues, 1, HISTORIES, jobs, || {}) {
-        Ok(total) => assert!(total.sum.commits > 20 * HISTORIES, "{total}"),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Queues, 1, HISTORIES);
+    assert!(total.sum.commits > 20 * HISTORIES, "{total}");
 }
 
 #[test]
 fn a_tiered_topic_reads_like_a_local_one() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match brokers::run_many(Load::Tiering, 0, HISTORIES, jobs, || {}) {
-        Ok(total) => assert!(total.sum.faults.count(Fault::FaultyBucket) > 0, "{total}"),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Tiering, 0, HISTORIES);
+    assert!(total.sum.faults.count(Fault::FaultyBucket) > 0, "{total}");
 }
 
 #[test]
@@ -127,11 +116,9 @@ fn a_deleted_topic_does_not_keep_its_disk_marked_as_full() {
 
 #[test]
 fn one_damaged_disk_costs_no_record_under_load() {
-    match brokers::run_many(Load::Damage, 0, 2 * HISTORIES, 1, || {}) {
-        Ok(total) => assert!(
-            total.sum.faults.count(Fault::DamagedFiles) >= 2 * HISTORIES,
-            "{total}"
-        ),
-        Err(failure) => panic!("{failure}"),
-    }
+    let total = run_many(Load::Damage, 0, 2 * HISTORIES);
+    assert!(
+        total.sum.faults.count(Fault::DamagedFiles) >= 2 * HISTORIES,
+        "{total}"
+    );
 }

@@ -7,21 +7,21 @@ const HISTORIES: u64 = 400;
 /// Workloads of which every prefix is opened.
 const PREFIX_WORKLOADS: u64 = 10;
 
-#[test]
-fn every_history_keeps_what_was_promised() {
+fn run_many(run: millrace_sim::RunHistory) {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    if let Err(failure) = millrace_sim::run_many(0, HISTORIES, jobs, || {}) {
+    if let Err(failure) = millrace_sim::run_many(run, 0, HISTORIES, jobs, || {}) {
         panic!("{failure}");
     }
 }
 
 #[test]
+fn every_history_keeps_what_was_promised() {
+    run_many(millrace_sim::run_history);
+}
+
+#[test]
 fn every_history_with_a_journal_keeps_what_was_promised() {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let run = millrace_sim::run_journaled_history;
-    if let Err(failure) = millrace_sim::run_many_of(run, 0, HISTORIES, jobs, || {}) {
-        panic!("{failure}");
-    }
+    run_many(millrace_sim::run_journaled_history);
 }
 
 #[test]
