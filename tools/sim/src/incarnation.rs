@@ -44,12 +44,17 @@ pub(super) struct Incarnation {
 }
 
 impl Incarnation {
-    pub(super) fn run(&self, logs: &[LogFixture]) -> Result<(), Violation> {
+    /// Frees the disk and schedules the faults.
+    pub(super) fn begin(&self) {
         trace!(self.world, "life {}: {:?}", self.epoch, self.allowed);
         self.disk.set_capacity(None);
         if !self.last {
             self.plan_faults();
         }
+    }
+
+    pub(super) fn run(&self, logs: &[LogFixture]) -> Result<(), Violation> {
+        self.begin();
         for log in logs {
             if self.allowed.full {
                 log.ledger.borrow_mut().was_full();
@@ -61,10 +66,18 @@ impl Incarnation {
             Err(stalled) => Err(stalled),
             Ok(subjects) => self.work(&subjects?, logs),
         };
+        self.outcome(lived)
+    }
+
+    /// Returns the first violation. Tasks may stall only because the disk has crashed.
+    pub(super) fn outcome(
+        &self,
+        result: Result<Result<(), Violation>, Stalled>,
+    ) -> Result<(), Violation> {
         if let Some(violation) = self.world.violation.take() {
             return Err(violation);
         }
-        match lived {
+        match result {
             Ok(result) => result,
             Err(_) if self.disk.is_crashed() => Ok(()),
             Err(stalled) => Err(Violation(format!("deadlock: {stalled}"))),
@@ -115,7 +128,7 @@ impl Incarnation {
         }
     }
 
-    pub(super) fn plan_faults(&self) {
+    fn plan_faults(&self) {
         let world = &self.world;
         if !world.one_in(4) {
             // Bias the crash toward the opening of the logs and the time soon after.

@@ -83,24 +83,9 @@ fn live(
     settings: &Rc<TopicSettings>,
     ledger: &Rc<RefCell<Ledger>>,
 ) -> Result<(), Violation> {
-    trace!(
-        incarnation.world,
-        "life {}: {:?}", incarnation.epoch, incarnation.allowed
-    );
-    incarnation.disk.set_capacity(None);
-    if !incarnation.last {
-        incarnation.plan_faults();
-    }
+    incarnation.begin();
     let body = work(incarnation.clone(), Rc::clone(settings), Rc::clone(ledger));
-    let lived = incarnation.tasks.block_on(body);
-    if let Some(violation) = incarnation.world.violation.take() {
-        return Err(violation);
-    }
-    match lived {
-        Ok(result) => result,
-        Err(_) if incarnation.disk.is_crashed() => Ok(()),
-        Err(stalled) => Err(Violation(format!("deadlock: {stalled}"))),
-    }
+    incarnation.outcome(incarnation.tasks.block_on(body))
 }
 
 async fn work(
