@@ -9,19 +9,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_kafka::Request;
-use millrace_model::{
-    BatchBuilder, BatchSpec, Decompressor, ErrorCode, Header, RecordBatch, Timestamp,
-};
-use millrace_runtime::{sleep, wall};
+use millrace_model::{Decompressor, ErrorCode, RecordBatch};
+use millrace_runtime::sleep;
 
-use super::client::{Client, Link, pause};
-use super::fault_free::code_of;
+use super::client::{Client, Link, PRODUCE, pause};
 use super::faults::Fault;
 use super::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
 use super::history::History;
 use super::machine::{End, Machine};
-use super::transient_topics::{PRODUCE, batch, create};
+use super::requests;
+use super::topics::{code_of, create};
 use crate::trace::{Violation, ensure};
 
 const TOPIC: &str = "table";
@@ -53,9 +50,7 @@ impl History {
         random: &mut fastrand::Rng,
     ) -> Result<u64, Violation> {
         self.step("the keys were not written", |client| async move {
-            while !create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await {
-                pause().await;
-            }
+            create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await;
             write(&client, DELETED, Some(b"a value")).await;
         })?;
         away.end(&self.world, End::Kill, random);
@@ -96,18 +91,8 @@ impl History {
 /// Writes one record to each partition.
 async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) {
     for partition in 0..PARTITIONS {
-        let (mut builder, headers) = (BatchBuilder::new(), [] as [Header<'_>; 0]);
-        let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
-        builder
-            .append(Some(key), value, headers, now)
-            .expect("one record fits in a batch");
-        let records = builder
-            .build(&BatchSpec::default())
-            .expect("the batch has a record");
-        let mut request = batch(TOPIC, partition, -1, 0);
-        if let Request::Produce(produce) = &mut request {
-            produce.topic_data[0].partition_data[0].records = Some(Bytes::from(records));
-        }
+        let batch = requests::batch(Some(key), value, requests::timestamp());
+        let request = requests::produce(TOPIC, [partition], batch);
         loop {
             if let Some((mut link, _)) = client.leader(TOPIC, partition).await
                 && let Some(response) = link.call(PRODUCE, request.clone()).await

@@ -1,23 +1,21 @@
 //! Counts what a broker reads from its device while a consumer reads a backlog.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, Response};
+use millrace_kafka::FetchRequest;
 use millrace_model::{BatchHeader, ErrorCode};
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
 
-use super::client::{Client, Link, pause};
-use super::fault_free::{code_of, leader_that_takes};
+use super::client::{Client, Link, PRODUCE, UNANSWERED, pause};
 use super::fetched::next_batch;
 use super::machine::{End, Machine};
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
+use super::requests;
+use super::scripted::ScriptedCluster;
+use super::topics::{code_of, create, produce_filler, ready_leader};
 
 /// An odd seed gives a machine no journal.
 const SEED: u64 = 1;
-const CLIENT: ProcessId = ProcessId(100);
+const LIMIT: Duration = Duration::from_secs(600);
 const TOPIC: &str = "backlog";
 const FETCH: i16 = 12;
 
@@ -60,32 +58,27 @@ impl BacklogRead {
     /// If a request fails, or a response is empty, exceeds its limits or skips a batch.
     #[must_use]
     pub fn measure(self) -> ReadTotals {
-        let world = World::new(SEED);
         let settings = format!("shard.cache.bytes = {}", self.cache_bytes);
-        let machine = Machine::new(1, self.shards, 1, settings, SEED);
-        let client = Client {
-            brokers: std::iter::once(machine.kafka()).collect(),
-            known: Rc::new(Cell::new(1)),
-            name: TOPIC.to_owned(),
-            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-        };
-        machine.start(&world);
-        finish(&world, self.produce(client.clone()));
-        machine.end(&world, End::Kill, &mut fastrand::Rng::with_seed(SEED));
-        machine.start(&world);
-        finish(&world, self.consume(client, Rc::clone(&machine)))
+        let cluster = ScriptedCluster::start(TOPIC, SEED, 1, self.shards, &settings);
+        let (client, machine) = (&cluster.client, &cluster.machines[0]);
+        cluster.complete_within(LIMIT, self.produce(client.clone()));
+        machine.end(
+            &cluster.world,
+            End::Kill,
+            &mut fastrand::Rng::with_seed(SEED),
+        );
+        machine.start(&cluster.world);
+        cluster.complete_within(LIMIT, self.consume(client.clone(), Rc::clone(machine)))
     }
 
     async fn produce(self, client: Client) {
         let partitions = i32::try_from(self.partitions).expect("the count is valid");
         let settings = [("segment.bytes", "4194304")];
-        while !create(&client, TOPIC, partitions, 1, &settings).await {
-            pause().await;
-        }
+        create(&client, TOPIC, partitions, 1, &settings).await;
         // This writes one more batch to the first partition.
-        let mut link = leader_that_takes(&client, TOPIC, 0).await;
+        let mut link = ready_leader(&client, TOPIC, 0).await;
         for partition in 0..partitions {
-            let request = batch(TOPIC, partition, -1, self.record_len);
+            let request = produce_filler(TOPIC, partition, self.record_len);
             for _ in 0..self.batches {
                 let response = link.call(PRODUCE, request.clone()).await;
                 assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
@@ -107,11 +100,8 @@ impl BacklogRead {
                 session_epoch,
                 ..self.request(&positions)
             };
-            let Some(Response::Fetch(response)) =
-                link.call_within(FETCH, request, UNANSWERED).await
-            else {
-                panic!("the Fetch has no response");
-            };
+            let response = link.call_within(FETCH, request, UNANSWERED).await;
+            let response = response.expect("the broker responds");
             (session_id, session_epoch) = (response.session_id, session_epoch + 1);
             let mut response_len = 0;
             for data in response.responses.into_iter().flat_map(|it| it.partitions) {
@@ -143,7 +133,7 @@ impl BacklogRead {
     async fn recover(self, client: &Client, ends: &[u64]) -> Link {
         loop {
             if let Some(mut link) = client.any().await
-                && let Some(Response::Fetch(response)) = link.call(FETCH, self.request(ends)).await
+                && let Some(response) = link.call(FETCH, self.request(ends)).await
                 && response.responses[0]
                     .partitions
                     .iter()
@@ -156,29 +146,10 @@ impl BacklogRead {
     }
 
     fn request(self, positions: &[u64]) -> FetchRequest {
-        let wanted = |(partition, position): (i32, &u64)| FetchPartition {
-            partition,
-            fetch_offset: position.cast_signed(),
-            partition_max_bytes: self.partition_max_bytes,
-            ..FetchPartition::default()
-        };
+        let offsets = (0..).zip(positions.iter().map(|it| it.cast_signed()));
         FetchRequest {
-            min_bytes: 1,
             max_bytes: self.max_bytes,
-            topics: vec![FetchTopic {
-                topic: TOPIC.to_owned(),
-                partitions: (0..).zip(positions).map(wanted).collect(),
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
+            ..requests::fetch(TOPIC, offsets, self.partition_max_bytes)
         }
     }
-}
-
-fn finish<T: 'static>(world: &World, client: impl Future<Output = T> + 'static) -> T {
-    let outcome = world.start(CLIENT, ShardId(0), client);
-    world.run_until(world.age() + Duration::from_secs(600), || {
-        outcome.is_there()
-    });
-    outcome.take().expect("the client finishes")
 }

@@ -1,22 +1,16 @@
 //! A broker with a slow disk returns and is behind in many partitions, while a producer waits for
 //! it in one partition that is in sync.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::ErrorCode;
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
 
-use super::client::{Client, Link, pause};
-use super::fault_free::{code_of, leader_that_takes};
+use super::client::{Client, Link, PRODUCE};
 use super::machine::{End, Machine};
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, batch, create};
+use super::scripted::{LIMIT, ScriptedCluster};
+use super::topics::{code_of, create, produce_filler, ready_leader};
 
 const BROKERS: u32 = 3;
-const CLIENT: ProcessId = ProcessId(100);
-const LIMIT: Duration = Duration::from_secs(120);
 const LIVE: &str = "live";
 const BEHIND: &str = "behind";
 
@@ -37,25 +31,21 @@ const SETTINGS: &str = "shard.memory.bytes = \"8MiB\"\nreplica.catch.up.max.slow
 /// If a request fails, the live partition loses a replica, or the follower does not rejoin.
 #[must_use]
 pub fn bytes_per_live_batch(seed: u64) -> u64 {
-    let world = World::new(seed);
-    let machine = |id| Machine::new(id, 1, BROKERS, SETTINGS.to_owned(), seed);
-    let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
-    machines.iter().for_each(|it| it.start(&world));
-    let client = Client {
-        brokers: machines.iter().map(|it| it.kafka()).collect(),
-        known: Rc::new(Cell::new(machines.len())),
-        name: "catch-up".to_owned(),
-        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-    };
-    let mut link = complete(&world, create_topics(client.clone()));
+    let cluster = ScriptedCluster::start("catch-up", seed, BROKERS, 1, SETTINGS);
+    let ScriptedCluster {
+        client,
+        machines,
+        world,
+    } = &cluster;
+    let mut link = cluster.complete(create_topics(client.clone()));
     let at = machines.iter().position(|it| it.kafka() == link.to());
     let at = at.expect("a broker leads");
     let (leader, follower) = (&machines[at], &machines[(at + 1) % machines.len()]);
 
-    follower.end(&world, End::Kill, &mut fastrand::Rng::with_seed(seed));
-    complete(&world, write_backlog(client));
+    follower.end(world, End::Kill, &mut fastrand::Rng::with_seed(seed));
+    cluster.complete(write_backlog(client.clone()));
     follower.pace.slow_down(SLOWER_BY);
-    follower.start(&world);
+    follower.start(world);
     assert!(world.run_until(LIMIT, || is_in_sync(leader, LIVE)));
 
     let (lacking, mut live_batches) = (records(leader) - records(follower), 0);
@@ -64,7 +54,7 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
         "the live partition rejoined late"
     );
     while records(follower) < records(leader) {
-        link = complete(&world, produce(link, LIVE, 0, 1));
+        link = cluster.complete(produce(link, LIVE, 0, 1));
         live_batches += 1;
         assert!(
             is_in_sync(leader, LIVE),
@@ -75,12 +65,6 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
     assert!(world.run_until(LIMIT, || is_in_sync(leader, BEHIND)));
     // Each partition starts with one small record.
     lacking * BATCHES / (BATCHES + 1) * BATCH_LEN as u64 / live_batches
-}
-
-fn complete<T: 'static>(world: &World, work: impl Future<Output = T> + 'static) -> T {
-    let outcome = world.start(CLIENT, ShardId(0), work);
-    world.run_until(LIMIT, || outcome.is_there());
-    outcome.take().expect("the client finishes")
 }
 
 fn is_in_sync(machine: &Machine, topic: &str) -> bool {
@@ -102,16 +86,14 @@ fn records(machine: &Machine) -> u64 {
 /// Returns a connection to the leader of the live partition.
 async fn create_topics(client: Client) -> Link {
     for (topic, partitions) in [(BEHIND, PARTITIONS), (LIVE, 1)] {
-        while !create(&client, topic, partitions, 3, &[]).await {
-            pause().await;
-        }
+        create(&client, topic, partitions, 3, &[]).await;
     }
-    leader_that_takes(&client, LIVE, 0).await
+    ready_leader(&client, LIVE, 0).await
 }
 
 async fn write_backlog(client: Client) {
     for partition in 0..PARTITIONS {
-        let mut link = leader_that_takes(&client, BEHIND, partition).await;
+        let mut link = ready_leader(&client, BEHIND, partition).await;
         for _ in 0..BATCHES {
             link = produce(link, BEHIND, partition, BATCH_LEN).await;
         }
@@ -119,7 +101,8 @@ async fn write_backlog(client: Client) {
 }
 
 async fn produce(mut link: Link, topic: &str, partition: i32, len: usize) -> Link {
-    let response = link.call(PRODUCE, batch(topic, partition, -1, len)).await;
+    let request = produce_filler(topic, partition, len);
+    let response = link.call(PRODUCE, request).await;
     assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
     link
 }

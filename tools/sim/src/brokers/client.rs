@@ -8,24 +8,29 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_lite::future::or;
 use millrace_kafka::{
-    ApiKey, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    ApiKey, Call, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic, MetadataResponse,
     Request, RequestHeader, Response, decode_response, encode_request_contiguous,
 };
 use millrace_model::BrokerId;
-use millrace_runtime::simulated::network::{Call, Incoming, Outgoing, Transport, connect};
+use millrace_runtime::simulated::network::{self, Incoming, Outgoing, Transport, connect};
 use millrace_runtime::{random, sleep};
 
+use super::machine::Machine;
 use super::metadata_checker::MetadataChecker;
 
 /// The timeout for connecting, and for a response in addition to the time that the request allows
 /// the broker.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// An upper bound on the response time on an intact connection, under any fault.
+pub(super) const UNANSWERED: Duration = Duration::from_secs(20);
+
 /// Bytes read at a time.
 const READ_LEN: usize = 64 << 10;
 
 /// The API versions that the simulated clients use.
 pub(super) const METADATA: i16 = 12;
+pub(super) const PRODUCE: i16 = 9;
 const FIND_COORDINATOR: i16 = 2;
 
 /// The group coordinators' topic.
@@ -57,7 +62,7 @@ impl Link {
     /// Connects, or returns `None` on failure or timeout.
     pub(super) async fn connect(to: SocketAddr, name: &str) -> Option<Self> {
         let connecting = async {
-            let call = connect(Call {
+            let call = connect(network::Call {
                 to,
                 shard: None,
                 transport: Transport::Tcp,
@@ -103,8 +108,18 @@ impl Link {
         .await
     }
 
-    /// Receives the next response within `time`.
-    pub(super) async fn receive(
+    /// Receives the next response, which belongs to a request of type `R`, within `time`.
+    pub(super) async fn receive<R: Call>(
+        &mut self,
+        version: i16,
+        time: Duration,
+    ) -> Result<R::Response, NoAnswer> {
+        self.receive_any(R::API, version, time)
+            .await
+            .map(R::response)
+    }
+
+    async fn receive_any(
         &mut self,
         api: ApiKey,
         version: i16,
@@ -136,26 +151,32 @@ impl Link {
     }
 
     /// Sends a request and waits for the response.
-    pub(super) async fn call(
-        &mut self,
-        version: i16,
-        request: impl Into<Request>,
-    ) -> Option<Response> {
+    pub(super) async fn call<R: Call>(&mut self, version: i16, request: R) -> Option<R::Response> {
         self.call_within(version, request, Duration::ZERO).await
     }
 
     /// Like `call`, but allows the broker an additional `time`.
-    pub(super) async fn call_within(
+    pub(super) async fn call_within<R: Call>(
         &mut self,
         version: i16,
-        request: impl Into<Request>,
+        request: R,
+        time: Duration,
+    ) -> Option<R::Response> {
+        let (request, time) = (request.into(), time + RESPONSE_TIMEOUT);
+        self.exchange(version, &request, time)
+            .await
+            .map(R::response)
+    }
+
+    /// Sends a request of any API and waits for the response for `time`.
+    pub(super) async fn exchange(
+        &mut self,
+        version: i16,
+        request: &Request,
         time: Duration,
     ) -> Option<Response> {
-        let request = request.into();
-        self.send(version, &request).await?;
-        self.receive(request.api(), version, time + RESPONSE_TIMEOUT)
-            .await
-            .ok()
+        self.send(version, request).await?;
+        self.receive_any(request.api(), version, time).await.ok()
     }
 }
 
@@ -180,6 +201,16 @@ pub(super) async fn pause() {
     sleep(Duration::from_millis(20 + random() % 100)).await;
 }
 
+/// Repeats `attempt` until it succeeds.
+pub(super) async fn retry<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    loop {
+        match attempt().await {
+            Some(result) => return result,
+            None => pause().await,
+        }
+    }
+}
+
 /// A client's knowledge of the cluster.
 #[derive(Clone)]
 pub(super) struct Client {
@@ -192,6 +223,16 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Returns a client that knows the first `known` machines.
+    pub(super) fn new(name: &str, machines: &[Rc<Machine>], known: usize) -> Self {
+        Self {
+            brokers: machines.iter().map(|it| it.kafka()).collect(),
+            known: Rc::new(Cell::new(known)),
+            name: name.to_owned(),
+            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
+        }
+    }
+
     /// Returns a random known broker.
     pub(super) fn some_broker(&self) -> BrokerId {
         let count = self.known.get() as u64;
@@ -223,13 +264,9 @@ impl Client {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        match self.any().await?.call(METADATA, request).await? {
-            Response::Metadata(response) => {
-                self.metadata_checker.metadata(&response);
-                Some(response)
-            }
-            other => panic!("expected a Metadata response, got {other:?}"),
-        }
+        let response = self.any().await?.call(METADATA, request).await?;
+        self.metadata_checker.metadata(&response);
+        Some(response)
     }
 
     /// Connects to a partition's leader, according to a random broker's metadata, and returns the
@@ -257,9 +294,7 @@ impl Client {
             ..FindCoordinatorRequest::default()
         };
         let mut link = self.any().await?;
-        let Response::FindCoordinator(found) = link.call(FIND_COORDINATOR, request).await? else {
-            return None;
-        };
+        let found = link.call(FIND_COORDINATOR, request).await?;
         if found.error_code != 0 {
             return None;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::Outcome;
 
-use super::client::{CoordinatorType, pause};
+use super::client::{CoordinatorType, pause, retry};
 use super::consumer::Position;
 use super::fault_free;
 use super::faults::Fault;
@@ -21,6 +21,7 @@ use super::producer::Producer;
 use super::profile::Profile;
 use super::replicas;
 use super::setting::{ALONE, ClientContext};
+use super::topics::create;
 use super::transient_topics;
 use crate::trace::{Violation, ensure};
 
@@ -124,9 +125,7 @@ impl History {
             } else {
                 &[]
             };
-            while !transient_topics::create(client, ALONE, 1, 1, settings).await {
-                pause().await;
-            }
+            create(client, ALONE, 1, 1, settings).await;
             // The first FindCoordinator request creates the offsets topic.
             let group = CoordinatorType::Group;
             while client.coordinator(group, "any").await.is_none() {
@@ -178,16 +177,10 @@ impl History {
     /// Returns the ids of all topics.
     pub(super) fn topics(&self, end: Duration) -> Result<BTreeSet<String>, Violation> {
         let client = self.setting.client.clone();
-        let pending = self.client(async move {
-            loop {
-                match client.metadata_of(None).await {
-                    Some(known) => break known.topics,
-                    None => pause().await,
-                }
-            }
-        });
-        let topics = self.wait_for(&pending, end, "the topic ids were not reported")?;
-        Ok(topics.iter().map(|it| it.topic_id.to_string()).collect())
+        let pending = self.client(retry(async move || client.metadata_of(None).await));
+        let metadata = self.wait_for(&pending, end, "the topic ids were not reported")?;
+        let topics = metadata.topics.iter();
+        Ok(topics.map(|it| it.topic_id.to_string()).collect())
     }
 
     /// Starts the operator, the group members and the clients of other topics. Returns the tasks

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use millrace_kafka::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetFetchRequest, OffsetFetchRequestTopic, Response,
-};
 use millrace_model::ErrorCode;
 use millrace_runtime::{random, sleep};
 
 use super::client::{CoordinatorType, Link, pause};
+use super::requests;
 use super::setting::{ClientContext, TOPIC};
 
 pub(super) const OFFSET_COMMIT: i16 = 7;
@@ -45,9 +42,8 @@ impl Committer {
     async fn commit(&self, mut link: Link, next: &mut i64) -> bool {
         let ledger = &self.setting.ledger;
         loop {
-            let Some(Response::OffsetFetch(found)) =
-                link.call(OFFSET_FETCH, fetch_request(&self.group)).await
-            else {
+            let request = requests::offset_fetch(&self.group, TOPIC, 1);
+            let Some(found) = link.call(OFFSET_FETCH, request).await else {
                 return false;
             };
             let fetched = found
@@ -66,10 +62,8 @@ impl Committer {
                 return false;
             }
             ledger.committed(&self.group, *next, false);
-            let Some(Response::OffsetCommit(done)) = link
-                .call(OFFSET_COMMIT, commit_request(&self.group, *next))
-                .await
-            else {
+            let request = requests::offset_commit(&self.group, TOPIC, [0], *next);
+            let Some(done) = link.call(OFFSET_COMMIT, request).await else {
                 return false;
             };
             match ErrorCode::from_i16(done.topics[0].partitions[0].error_code) {
@@ -82,32 +76,5 @@ impl Committer {
             *next += 1;
             sleep(Duration::from_millis(random() % 60)).await;
         }
-    }
-}
-
-pub(super) fn fetch_request(group: &str) -> OffsetFetchRequest {
-    OffsetFetchRequest {
-        group_id: group.to_owned(),
-        topics: Some(vec![OffsetFetchRequestTopic {
-            name: TOPIC.to_owned(),
-            partition_indexes: vec![0],
-        }]),
-        ..OffsetFetchRequest::default()
-    }
-}
-
-pub(super) fn commit_request(group: &str, offset: i64) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        group_id: group.to_owned(),
-        topics: vec![OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![OffsetCommitRequestPartition {
-                partition_index: 0,
-                committed_offset: offset,
-                ..OffsetCommitRequestPartition::default()
-            }],
-            ..Default::default()
-        }],
-        ..OffsetCommitRequest::default()
     }
 }

@@ -83,9 +83,7 @@ impl Coordinator {
 
     async fn try_call(&mut self, version: i16, request: &Request) -> Option<Response> {
         let link = self.link().await?;
-        link.send(version, request).await?;
-        let answer = link.receive(request.api(), version, RESPONSE_TIMEOUT).await;
-        answer.ok()
+        link.exchange(version, request, RESPONSE_TIMEOUT).await
     }
 }
 

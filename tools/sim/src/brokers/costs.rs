@@ -1,23 +1,19 @@
 //! Counts the work that healthy brokers do for fixed requests, with the journal on.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{ApiKey, FetchPartition, FetchRequest, FetchTopic, Request, Response};
+use millrace_kafka::{FetchRequest, ProduceRequest};
+use millrace_runtime::simulated::World;
 use millrace_runtime::simulated::counts::{self, Counts};
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::sleep;
 
-use super::client::{Client, Link, pause};
-use super::fault_free::leader_that_takes;
-use super::machine::Machine;
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
+use super::client::{Client, Link, PRODUCE, UNANSWERED};
+use super::requests;
+use super::scripted::{CLIENT, LITTLE_MEMORY, ScriptedCluster, machines};
+use super::topics::{create, ready_leader};
 
 /// An even seed gives a machine a journal.
 const SEED: u64 = 2;
-const CLIENT: ProcessId = ProcessId(100);
 const TOPIC: &str = "counted";
 const FETCH: i16 = 12;
 const RECORD_LEN: usize = 1024;
@@ -67,33 +63,20 @@ impl Scenario {
         // Other seeds show how much a count depends on the schedule.
         let seed = std::env::var("MILLRACE_COSTS_SEED")
             .map_or(SEED, |it| it.parse().expect("the seed is a number"));
-        let (world, brokers) = (World::new(seed), u32::from(self.brokers));
-        let machine = |id| Machine::new(id, self.shards, brokers, SETTINGS.to_owned(), SEED);
-        let machines: Vec<_> = (1..=brokers).map(machine).collect();
-        machines.iter().for_each(|it| it.start(&world));
-        let client = Client {
-            brokers: machines.iter().map(|it| it.kafka()).collect(),
-            known: Rc::new(Cell::new(machines.len())),
-            name: "costs".to_owned(),
-            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-        };
-        let counted = world.start(CLIENT, ShardId(0), self.run(client));
-        world.run_until(Duration::from_secs(120), || counted.is_there());
+        let world = World::new(seed);
+        let machines = machines(SEED, self.brokers.into(), self.shards, LITTLE_MEMORY);
+        let cluster = ScriptedCluster::start_on("costs", world, machines);
+        let counts = cluster.complete(self.run(cluster.client.clone()));
         let batches = match self.exchange {
             Exchange::Produce(requests) => requests * self.partitions.unsigned_abs(),
             Exchange::Fetch(_) => 1,
         };
-        (
-            counted.take().expect("the client finishes"),
-            EXCHANGES * u64::from(batches),
-        )
+        (counts, EXCHANGES * u64::from(batches))
     }
 
     async fn run(self, client: Client) -> Counts {
-        while !create(&client, TOPIC, self.partitions, self.brokers.into(), &[]).await {
-            pause().await;
-        }
-        let mut producer = leader_that_takes(&client, TOPIC, 0).await;
+        create(&client, TOPIC, self.partitions, self.brokers.into(), &[]).await;
+        let mut producer = ready_leader(&client, TOPIC, 0).await;
         let mut consumer = Consumer {
             link: Link::connect(producer.to(), "consumer")
                 .await
@@ -122,26 +105,16 @@ impl Scenario {
     }
 }
 
-/// Little memory keeps the journal files small.
-const SETTINGS: &str = "shard.memory.bytes = \"8MiB\"";
-
-async fn produce(link: &mut Link, partitions: i32, requests: u32) {
-    let mut request = batch(TOPIC, 0, -1, RECORD_LEN);
-    if let Request::Produce(request) = &mut request {
-        let all = &mut request.topic_data[0].partition_data;
-        all.resize(partitions.unsigned_abs() as usize, all[0].clone());
-        (0..).zip(all).for_each(|(index, it)| it.index = index);
-    }
-    for _ in 0..requests {
+async fn produce(link: &mut Link, partitions: i32, count: u32) {
+    let request = requests::produce(TOPIC, 0..partitions, requests::filler(RECORD_LEN)).into();
+    for _ in 0..count {
         link.send(PRODUCE, &request)
             .await
             .expect("the broker reads");
     }
-    for _ in 0..requests {
-        let response = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
-        let Ok(Response::Produce(response)) = response else {
-            panic!("{response:?}");
-        };
+    for _ in 0..count {
+        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = response.expect("the broker responds");
         let mut results = response.responses[0].partition_responses.iter();
         assert!(results.all(|it| it.error_code == 0), "{response:?}");
     }
@@ -159,12 +132,7 @@ impl Consumer {
     async fn send(&mut self, partitions: i32, mode: FetchMode) {
         let (session_id, epoch) = self.session;
         let named = if session_id == 0 { partitions } else { 1 };
-        let wanted = |partition| FetchPartition {
-            partition,
-            fetch_offset: if partition == 0 { self.offset } else { 0 },
-            partition_max_bytes: 1 << 20,
-            ..FetchPartition::default()
-        };
+        let offsets = (0..named).map(|it| (it, if it == 0 { self.offset } else { 0 }));
         let request = FetchRequest {
             session_id,
             session_epoch: if mode == FetchMode::Session {
@@ -173,13 +141,7 @@ impl Consumer {
                 -1
             },
             max_wait_ms: 10_000,
-            min_bytes: 1,
-            topics: vec![FetchTopic {
-                topic: TOPIC.to_owned(),
-                partitions: (0..named).map(wanted).collect(),
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
+            ..requests::fetch(TOPIC, offsets, 1 << 20)
         };
         self.link
             .send(FETCH, &request.into())
@@ -188,10 +150,8 @@ impl Consumer {
     }
 
     async fn receive(&mut self) {
-        let response = self.link.receive(ApiKey::Fetch, FETCH, UNANSWERED).await;
-        let Ok(Response::Fetch(response)) = response else {
-            panic!("{response:?}");
-        };
+        let response = self.link.receive::<FetchRequest>(FETCH, UNANSWERED).await;
+        let response = response.expect("the broker responds");
         let first = &response.responses[0].partitions[0];
         assert!(first.records.len() > RECORD_LEN, "{first:?}");
         self.offset = first.high_watermark;

@@ -5,18 +5,16 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{Request, Response};
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_kafka::ProduceRequest;
 use millrace_runtime::{Class, elapsed, now, random, sleep, spawn};
 
-use super::client::{Client, Link, pause};
-use super::fault_free::leader_that_takes;
+use super::client::{Client, Link, PRODUCE};
 use super::machine::Machine;
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, batch, create};
+use super::requests;
+use super::scripted::ScriptedCluster;
+use super::topics::{create, ready_leader};
 
 const SEED: u64 = 2;
-const CLIENT: ProcessId = ProcessId(100);
 const TOPIC: &str = "keyed";
 const RECORD_LEN: usize = 1024;
 
@@ -74,43 +72,26 @@ impl KeyedLoad {
     /// If a request fails.
     #[must_use]
     pub fn measure(self) -> DeviceUse {
-        let (world, brokers) = (World::new(SEED), u32::from(self.brokers));
         let settings = format!(
             "shard.memory.bytes = \"96MiB\"\njournal = \"{}\"",
             self.journal
         );
-        let machine = |id| Machine::new(id, self.shards, brokers, settings.clone(), SEED);
-        let machines: Vec<_> = (1..=brokers).map(machine).collect();
-        machines.iter().for_each(|it| it.start(&world));
-        let client = Client {
-            brokers: machines.iter().map(|it| it.kafka()).collect(),
-            known: Rc::new(Cell::new(machines.len())),
-            name: TOPIC.to_owned(),
-            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-        };
-        let counted = world.start(
-            CLIENT,
-            ShardId(0),
-            self.run(client, Rc::clone(&machines[0])),
-        );
-        world.run_until(Duration::from_secs(120), || counted.is_there());
-        counted.take().expect("the client finishes")
+        let cluster =
+            ScriptedCluster::start(TOPIC, SEED, self.brokers.into(), self.shards, &settings);
+        cluster.complete(self.run(cluster.client.clone(), Rc::clone(&cluster.machines[0])))
     }
 
     async fn run(self, client: Client, machine: Rc<Machine>) -> DeviceUse {
         let settings = [self.settings, &[("segment.bytes", "134217728")]].concat();
-        while !create(
+        create(
             &client,
             TOPIC,
             self.partitions,
             self.brokers.into(),
             &settings,
         )
-        .await
-        {
-            pause().await;
-        }
-        let leader = leader_that_takes(&client, TOPIC, 0).await.to();
+        .await;
+        let leader = ready_leader(&client, TOPIC, 0).await.to();
         let responses = Rc::<Responses>::default();
         for _ in 0..self.producers {
             spawn(
@@ -143,9 +124,7 @@ impl KeyedLoad {
             sleep((period + PERIOD.mul_f64(rng.f64())).saturating_duration_since(now())).await;
             let sent = now();
             let response = link.call(PRODUCE, self.request(&mut rng)).await;
-            let Some(Response::Produce(response)) = response else {
-                panic!("{response:?}");
-            };
+            let response = response.expect("the broker responds");
             let mut results = response.responses[0].partition_responses.iter();
             assert!(results.all(|it| it.error_code == 0), "{response:?}");
             responses.count.set(responses.count.get() + 1);
@@ -153,15 +132,9 @@ impl KeyedLoad {
         }
     }
 
-    fn request(self, rng: &mut fastrand::Rng) -> Request {
-        let mut request = batch(TOPIC, 0, -1, RECORD_LEN);
-        if let Request::Produce(request) = &mut request {
-            let all = &mut request.topic_data[0].partition_data;
-            all.resize(self.batches as usize, all[0].clone());
-            for (index, batch) in (rng.i32(0..self.partitions)..).zip(all) {
-                batch.index = index % self.partitions;
-            }
-        }
-        request
+    fn request(self, rng: &mut fastrand::Rng) -> ProduceRequest {
+        let indexes = (rng.i32(0..self.partitions)..).take(self.batches as usize);
+        let partitions = indexes.map(|index| index % self.partitions);
+        requests::produce(TOPIC, partitions, requests::filler(RECORD_LEN))
     }
 }

@@ -5,26 +5,25 @@
 pub mod hangs;
 pub mod slow_reads;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::block_on;
 use millrace_engine::config::ByteSize;
-use millrace_kafka::Request;
+use millrace_kafka::{FetchRequest, PartitionData};
 use millrace_model::ErrorCode;
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_runtime::simulated::World;
 use millrace_runtime::{Class, elapsed, now, sleep, spawn};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{Disk as _, Pace, ShardDisk};
 
-use super::client::{Client, pause};
-use super::fault_free::{code_of, leader_that_takes};
-use super::machine::Machine;
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, batch, create};
+use super::client::{Client, PRODUCE};
+use super::fetched::FETCH;
+use super::requests;
+use super::scripted::{ScriptedCluster, machines};
+use super::topics::{code_of, create, produce_filler, ready_leader};
 
-const CLIENT: ProcessId = ProcessId(100);
 const TOPIC: &str = "spread";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -182,8 +181,7 @@ fn simulate<T: 'static>(
          offsets.topic.num.partitions = 8\nlog.retention.check.interval.ms = 1000\n\
          shard.memory.bytes = \"{memory}\"\nmessage.max.bytes = \"512KiB\""
     );
-    let machine = |id| Machine::new(id, 2, brokers.into(), settings.clone(), seed);
-    let machines: Vec<_> = (1..=brokers.into()).map(machine).collect();
+    let machines = machines(seed, brokers.into(), 2, &settings);
     let mut disks = vec![(machines[0].disk(), machines[0].pace.clone())];
     disks.resize_with(directories, || (MemoryDisk::new(seed), Pace::default()));
     for (index, (disk, _)) in disks.iter().enumerate().skip(1) {
@@ -198,29 +196,21 @@ fn simulate<T: 'static>(
     machines[0]
         .response_memory
         .set(Some(ByteSize(RESPONSE_MEMORY)));
-    machines.iter().for_each(|it| it.start(&world));
-    let client = Client {
-        brokers: machines.iter().map(|it| it.kafka()).collect(),
-        known: Rc::new(Cell::new(machines.len())),
-        name: TOPIC.to_owned(),
-        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-    };
+    let scripted = ScriptedCluster::start_on(TOPIC, world, machines);
+    let client = scripted.client.clone();
     let cluster = Cluster {
         client: client.clone(),
         disks: disks.clone(),
     };
-    let result = world.start(CLIENT, ShardId(0), async move {
-        while !create(&client, TOPIC, PARTITIONS, brokers.into(), &[]).await {
-            pause().await;
-        }
+    let result = scripted.complete(async move {
+        create(&client, TOPIC, PARTITIONS, brokers.into(), &[]).await;
         for partition in 0..PARTITIONS {
-            leader_that_takes(&client, TOPIC, partition).await;
+            ready_leader(&client, TOPIC, partition).await;
         }
         test(cluster).await
     });
-    world.run_until(Duration::from_secs(120), || result.is_there());
     disks.iter().for_each(|(disk, _)| disk.clear());
-    result.take().expect("the client finishes")
+    result
 }
 
 impl Cluster {
@@ -234,10 +224,8 @@ impl Cluster {
     ) -> Rc<RefCell<Progress>> {
         let shared = Rc::<RefCell<Progress>>::default();
         let (client, progress) = (self.client.clone(), Rc::clone(&shared));
-        let mut request = batch(TOPIC, partition, -1, len);
-        if let Request::Produce(produce) = &mut request {
-            produce.timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
-        }
+        let mut request = produce_filler(TOPIC, partition, len);
+        request.timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
         let producing = async move {
             let mut link = None;
             while progress.borrow().batches < count {
@@ -264,6 +252,21 @@ impl Cluster {
         };
         spawn(Class::Foreground, producing).detach();
         shared
+    }
+
+    /// Fetches each partition at its offset, on a new connection. Also returns the request's duration.
+    async fn fetch(&self, offsets: &[i64]) -> (Duration, Vec<PartitionData>) {
+        let offsets = (0..).zip(offsets.iter().copied());
+        let request = FetchRequest {
+            isolation_level: 1,
+            ..requests::fetch(TOPIC, offsets, 80 << 10)
+        };
+        let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
+        let started_at = now();
+        let response = link.call_within(FETCH, request, REQUEST_TIMEOUT).await;
+        let topics = response.expect("the broker responds").responses;
+        let partitions = topics.into_iter().flat_map(|it| it.partitions);
+        (elapsed(started_at), partitions.collect())
     }
 
     /// Reports on the time since the last call.

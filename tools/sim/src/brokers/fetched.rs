@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_kafka::{FetchPartition, FetchRequest, FetchTopic, PartitionData, Response};
+use millrace_kafka::{FetchRequest, FetchResponse, PartitionData};
 use millrace_model::{Decompressor, RecordBatch};
 
 use super::ledger::RecordId;
+use super::requests;
 use crate::trace::{Violation, ensure};
 
 pub(super) const FETCH: i16 = 11;
@@ -45,32 +46,20 @@ pub(super) struct FetchParams {
 
 impl FetchParams {
     pub(super) fn request(self) -> FetchRequest {
-        FetchRequest {
+        let from = i64::try_from(self.from).unwrap_or(i64::MAX);
+        let mut request = FetchRequest {
             max_wait_ms: i32::try_from(self.wait.as_millis()).unwrap_or(0),
-            min_bytes: 1,
             max_bytes: self.max_bytes,
             isolation_level: i8::from(self.view == IsolationLevel::Committed),
-            topics: vec![FetchTopic {
-                topic: self.topic.to_owned(),
-                partitions: vec![FetchPartition {
-                    partition: self.partition,
-                    current_leader_epoch: self.leader_epoch,
-                    fetch_offset: i64::try_from(self.from).unwrap_or(i64::MAX),
-                    partition_max_bytes: self.max_bytes,
-                    ..FetchPartition::default()
-                }],
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
-        }
+            ..requests::fetch(self.topic, [(self.partition, from)], self.max_bytes)
+        };
+        request.topics[0].partitions[0].current_leader_epoch = self.leader_epoch;
+        request
     }
 }
 
 /// Extracts the single requested partition from a Fetch response.
-pub(super) fn partition_of(response: Response) -> Option<PartitionData> {
-    let Response::Fetch(response) = response else {
-        panic!("expected a Fetch response, got {response:?}");
-    };
+pub(super) fn partition_of(response: FetchResponse) -> Option<PartitionData> {
     let topic = response.responses.into_iter().next()?;
     topic.partitions.into_iter().next()
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_model::BrokerId;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 
-use super::client::{Client, pause};
+use super::client::Client;
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
@@ -28,6 +28,7 @@ use super::queues;
 use super::replicas;
 use super::setting::{ClientContext, TOPIC};
 use super::tiering::{self, RemoteTier};
+use super::topics::create;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
 use super::transient_topics;
@@ -680,9 +681,7 @@ impl History {
             settings.extend(tiering::TOPIC_SETTINGS);
         }
         let created = self.client(async move {
-            while !transient_topics::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
-                pause().await;
-            }
+            create(&client, TOPIC, PARTITIONS, 3, &settings).await;
         });
         let end = self.world.age() + SETUP;
         self.wait_for(&created, end, "the cluster has no topic")

@@ -4,9 +4,6 @@
 
 use std::time::Duration;
 
-use millrace_kafka::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, Response as KafkaResponse,
-};
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId};
 use millrace_runtime::{random, sleep};
 use millrace_wire::{
@@ -17,6 +14,7 @@ use millrace_wire::{
 use super::client::{Client, OFFSETS};
 use super::faults::Fault;
 use super::native::NativeLink;
+use super::requests;
 use super::setting::ClientContext;
 
 /// The longest pause between two requests, in milliseconds.
@@ -233,20 +231,8 @@ impl Operator {
         let room = end.saturating_sub(from) / 2;
         let before = from + random() % room.max(1);
         setting.ledger.deletes(partition, before);
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: setting.topic.to_owned(),
-                partitions: vec![DeleteRecordsPartition {
-                    partition_index: partition,
-                    offset: i64::try_from(before).unwrap_or(0),
-                }],
-            }],
-            timeout_ms: 2_000,
-        };
-        let answer = link.call_within(DELETE_RECORDS, request, CHANGE).await?;
-        let KafkaResponse::DeleteRecords(deleted) = answer else {
-            panic!("expected a DeleteRecords response, got {answer:?}");
-        };
+        let request = requests::delete_records(setting.topic, partition, before.cast_signed());
+        let deleted = link.call_within(DELETE_RECORDS, request, CHANGE).await?;
         let code = deleted.topics.first()?.partitions.first()?.error_code;
         if ErrorCode::from_i16(code) == ErrorCode::None {
             setting.faults.borrow_mut().add(Fault::Deletion);

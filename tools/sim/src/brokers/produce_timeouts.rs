@@ -4,21 +4,18 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{ApiKey, ProduceRequest, Request, Response};
+use millrace_kafka::ProduceRequest;
 use millrace_model::ErrorCode;
-use millrace_runtime::simulated::{ProcessId, ShardId, World};
+use millrace_runtime::simulated::ProcessId;
 use millrace_runtime::sleep;
 
-use super::client::{Client, Link, pause};
-use super::fault_free::{code_of, leader_that_takes};
-use super::machine::Machine;
-use super::metadata_checker::MetadataChecker;
-use super::transient_topics::{PRODUCE, UNANSWERED, batch, create};
+use super::client::{Client, Link, PRODUCE, UNANSWERED};
+use super::scripted::{LIMIT, LITTLE_MEMORY, ScriptedCluster};
+use super::topics::{code_of, create, produce_filler, ready_leader};
 
 const BROKERS: u32 = 3;
-const CLIENT: ProcessId = ProcessId(100);
+
 const TOPIC: &str = "waiting";
-const LIMIT: Duration = Duration::from_secs(120);
 
 /// Sends one request for each timeout on one connection, and returns the error codes.
 ///
@@ -27,10 +24,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 #[must_use]
 pub fn run(seed: u64, timeouts_ms: &'static [i32], suspension: Duration) -> Vec<ErrorCode> {
     let prepare = async |client: Client| {
-        while !create(&client, TOPIC, 1, 3, &[]).await {
-            pause().await;
-        }
-        leader_that_takes(&client, TOPIC, 0).await
+        create(&client, TOPIC, 1, 3, &[]).await;
+        ready_leader(&client, TOPIC, 0).await
     };
     while_suspended(seed, 1, suspension, prepare, async move |link| {
         produce(link, timeouts_ms).await
@@ -49,14 +44,12 @@ pub fn run_on_two_shards(seed: u64, suspension: Duration) -> Vec<ErrorCode> {
     const PARTITIONS: i32 = 6;
     let prepare = async |client: Client| {
         for (topic, replicas) in TOPICS {
-            while !create(&client, topic, PARTITIONS, replicas, &[]).await {
-                pause().await;
-            }
+            create(&client, topic, PARTITIONS, replicas, &[]).await;
             for partition in 0..PARTITIONS {
-                leader_that_takes(&client, topic, partition).await;
+                ready_leader(&client, topic, partition).await;
             }
         }
-        leader_that_takes(&client, TOPIC, 0).await
+        ready_leader(&client, TOPIC, 0).await
     };
     while_suspended(seed, 2, suspension, prepare, async |mut link| {
         let mut request = ProduceRequest {
@@ -66,18 +59,15 @@ pub fn run_on_two_shards(seed: u64, suspension: Duration) -> Vec<ErrorCode> {
         };
         for (topic, _) in TOPICS {
             for partition in 0..PARTITIONS {
-                if let Request::Produce(one) = batch(topic, partition, -1, 1) {
-                    request.topic_data.extend(one.topic_data);
-                }
+                let one = produce_filler(topic, partition, 1);
+                request.topic_data.extend(one.topic_data);
             }
         }
         link.send(PRODUCE, &request.into())
             .await
             .expect("the broker reads");
-        let response = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
-        let Ok(Response::Produce(response)) = response else {
-            panic!("{response:?}");
-        };
+        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let response = response.expect("the broker responds");
         // The late results arrive after the connection has closed.
         drop(link);
         sleep(Duration::from_secs(1)).await;
@@ -100,26 +90,17 @@ fn while_suspended(
     prepare: impl AsyncFnOnce(Client) -> Link + 'static,
     produce: impl AsyncFnOnce(Link) -> Vec<ErrorCode> + 'static,
 ) -> Vec<ErrorCode> {
-    let world = World::new(seed);
-    let settings = "shard.memory.bytes = \"8MiB\"";
-    let machine = |id| Machine::new(id, shards, BROKERS, settings.to_owned(), seed);
-    let machines: Vec<_> = (1..=BROKERS).map(machine).collect();
-    machines.iter().for_each(|it| it.start(&world));
-    let client = Client {
-        brokers: machines.iter().map(|it| it.kafka()).collect(),
-        known: Rc::new(Cell::new(machines.len())),
-        name: "timeouts".to_owned(),
-        metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-    };
+    let cluster = ScriptedCluster::start("timeouts", seed, BROKERS, shards, LITTLE_MEMORY);
+    let (world, client) = (&cluster.world, cluster.client.clone());
     let leader = Rc::new(Cell::new(None));
     let found = Rc::clone(&leader);
-    let codes = world.start(CLIENT, ShardId(0), async move {
+    let codes = cluster.spawn(async move {
         let link = prepare(client).await;
         found.set(Some(link.to()));
         produce(link).await
     });
     world.run_until(LIMIT, || leader.get().is_some());
-    let followers = (1..).map(ProcessId).zip(&machines);
+    let followers = (1..).map(ProcessId).zip(&cluster.machines);
     let followers = followers.filter(|(_, it)| Some(it.kafka()) != leader.get());
     followers.clone().for_each(|(it, _)| world.pause(it));
     world.run_for(suspension);
@@ -132,17 +113,17 @@ async fn produce(mut link: Link, timeouts_ms: &[i32]) -> Vec<ErrorCode> {
     for &timeout_ms in timeouts_ms {
         // The broker sets its timer for the previous request in the meantime.
         sleep(Duration::from_millis(5)).await;
-        let mut request = batch(TOPIC, 0, -1, 1);
-        if let Request::Produce(request) = &mut request {
-            request.timeout_ms = timeout_ms;
-        }
-        link.send(PRODUCE, &request)
+        let request = ProduceRequest {
+            timeout_ms,
+            ..produce_filler(TOPIC, 0, 1)
+        };
+        link.send(PRODUCE, &request.into())
             .await
             .expect("the broker reads");
     }
     let mut codes = Vec::new();
     for _ in timeouts_ms {
-        let response = link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await;
+        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
         codes.push(code_of(&response.expect("the broker responds")));
     }
     codes

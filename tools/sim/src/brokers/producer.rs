@@ -4,23 +4,18 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use millrace_kafka::{
-    ApiKey, InitProducerIdRequest, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
-    Request, Response, TopicProduceData,
-};
+use millrace_kafka::{InitProducerIdRequest, PartitionProduceResponse, ProduceRequest};
 use millrace_model::{
     BatchBuilder, BatchSpec, ErrorCode, Header, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
-    Timestamp,
 };
-use millrace_runtime::{random, sleep, wall};
+use millrace_runtime::{random, sleep};
 
-use super::client::{Link, pause};
+use super::client::{Link, PRODUCE, UNANSWERED, pause};
 use super::ledger::RecordId;
+use super::requests;
 use super::setting::ClientContext;
 use crate::trace::Violation;
 
-const PRODUCE: i16 = 9;
 const INIT_PRODUCER_ID: i16 = 4;
 
 /// The maximum number of batches in flight.
@@ -28,12 +23,6 @@ const UNDER_WAY: usize = 5;
 
 /// The maximum number of records in a batch.
 const RECORDS: u64 = 3;
-
-/// The timeout in a Produce request.
-const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// An upper bound on the response time on an intact connection, under any fault.
-const UNANSWERED: Duration = Duration::from_secs(20);
 
 struct Batch {
     first: u64,
@@ -111,7 +100,7 @@ impl Producer {
             };
             let answer = pending.await;
             tracing::debug!(producer = self.number, ?answer, "requested a producer id");
-            if let Some(Response::InitProducerId(given)) = answer
+            if let Some(given) = answer
                 && given.error_code == 0
             {
                 self.setting
@@ -151,7 +140,7 @@ impl Producer {
                     *next += count;
                 }
                 let request = self.request(&waiting[sent], stamp);
-                if link.send(PRODUCE, &request).await.is_none() {
+                if link.send(PRODUCE, &request.into()).await.is_none() {
                     return;
                 }
                 sent += 1;
@@ -159,16 +148,14 @@ impl Producer {
             if sent == 0 {
                 return;
             }
-            let response = match link.receive(ApiKey::Produce, PRODUCE, UNANSWERED).await {
+            let response = match link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await {
                 Ok(response) => response,
                 Err(why) => {
                     self.setting.unanswered(why, "a producer");
                     return self.forget_if_unsure(waiting);
                 }
             };
-            let Response::Produce(response) = response else {
-                panic!("expected a Produce response, got {response:?}");
-            };
+
             let outcome = &response.responses[0].partition_responses[0];
             tracing::trace!(
                 producer = self.number,
@@ -270,7 +257,7 @@ impl Producer {
             && matches!((numbers.next(), numbers.next_back()), (Some(first), Some(last)) if first < last)
     }
 
-    fn request(&self, batch: &Batch, stamp: Option<(ProducerId, ProducerEpoch)>) -> Request {
+    fn request(&self, batch: &Batch, stamp: Option<(ProducerId, ProducerEpoch)>) -> ProduceRequest {
         let producer = stamp.map(|(id, epoch)| ProducerStamp {
             id,
             epoch,
@@ -290,7 +277,7 @@ pub(super) fn batch_of(
     records: impl Iterator<Item = RecordId>,
 ) -> BatchBuilder {
     let mut builder = BatchBuilder::new();
-    let now = Timestamp(i64::try_from(wall().as_millis()).unwrap_or(0));
+    let now = requests::timestamp();
     for sent in records {
         let none: [Header<'_>; 0] = [];
         let text = sent.text() + &" ".repeat(setting.next_padding());
@@ -307,7 +294,7 @@ pub(super) fn request(
     transactional_id: Option<&str>,
     producer: Option<ProducerStamp>,
     records: impl Iterator<Item = RecordId>,
-) -> Request {
+) -> ProduceRequest {
     let mut builder = batch_of(setting, records);
     builder.set_in_transaction(transactional_id.is_some());
     let spec = BatchSpec {
@@ -315,28 +302,8 @@ pub(super) fn request(
         ..BatchSpec::default()
     };
     let records = builder.build(&spec).expect("there are records");
-    request_for(setting, partition, transactional_id, records.into())
-}
-
-/// Like [`request`], for an encoded batch.
-pub(super) fn request_for(
-    setting: &ClientContext,
-    partition: i32,
-    transactional_id: Option<&str>,
-    batch: Bytes,
-) -> Request {
-    let request = ProduceRequest {
+    ProduceRequest {
         transactional_id: transactional_id.map(str::to_owned),
-        acks: -1,
-        timeout_ms: i32::try_from(TIMEOUT.as_millis()).unwrap_or(0),
-        topic_data: vec![TopicProduceData {
-            name: setting.topic.to_owned(),
-            partition_data: vec![PartitionProduceData {
-                index: partition,
-                records: Some(batch),
-            }],
-            ..TopicProduceData::default()
-        }],
-    };
-    request.into()
+        ..requests::produce(setting.topic, [partition], records.into())
+    }
 }

@@ -2,19 +2,15 @@
 //! in order after an error.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
-use millrace_kafka::{ApiKey, Response};
+use millrace_kafka::ProduceRequest;
 use millrace_model::{ErrorCode, ProducerStamp, Sequence};
 
-use super::client::{Link, pause};
+use super::client::{Link, UNANSWERED, pause};
 use super::ledger::RecordId;
 use super::producer::request;
 use super::setting::{ClientContext, TOPIC};
 use super::transactions::Name;
-
-/// An upper bound on the response time on an intact connection.
-const UNANSWERED: Duration = Duration::from_secs(20);
 
 /// A batch's records and base sequence.
 pub(super) struct Batch {
@@ -67,7 +63,7 @@ impl PendingBatches {
             let records = batch.records.iter().copied();
             let id = Some(terms.transactional_id);
             let request = request(setting, self.partition, id, Some(stamp), records);
-            if link.send(terms.version, &request).await.is_none() {
+            if link.send(terms.version, &request.into()).await.is_none() {
                 return;
             }
         }
@@ -88,9 +84,8 @@ impl PendingBatches {
             return Ok(());
         };
         while let Some(batch) = self.batches.front() {
-            let response = match link.receive(ApiKey::Produce, version, UNANSWERED).await {
-                Ok(Response::Produce(response)) => response,
-                Ok(other) => panic!("expected a Produce response, got {other:?}"),
+            let response = match link.receive::<ProduceRequest>(version, UNANSWERED).await {
+                Ok(response) => response,
                 Err(why) => {
                     setting.unanswered(why, "a transactional producer");
                     return Ok(());

@@ -9,18 +9,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace_kafka::{MetadataRequest, Request, Response};
+use millrace_kafka::MetadataRequest;
 use millrace_model::{BrokerId, PartitionId};
 use millrace_runtime::{elapsed, now, sleep};
 
-use super::client::{Link, METADATA, pause};
-use super::fault_free::code_of;
+use super::client::{Link, METADATA, PRODUCE, pause};
 use super::faults::Fault;
 use super::history::{History, LOOK};
 use super::machine::Machine;
 use super::setting::ClientContext;
 use super::steady_transactions;
-use super::transient_topics::{PRODUCE, batch};
+use super::topics::{code_of, produce_filler};
 use crate::trace::{Violation, ensure};
 
 /// The fault-free time before the fault and after the cluster has recovered.
@@ -333,10 +332,8 @@ async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) 
         Some(link) => link,
         None => setting.client.leader(setting.topic, partition).await?.0,
     };
-    let mut request = batch(setting.topic, partition, -1, RECORD_LEN);
-    if let Request::Produce(produce) = &mut request {
-        produce.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
-    }
+    let mut request = produce_filler(setting.topic, partition, RECORD_LEN);
+    request.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let code = code_of(&link.call_within(PRODUCE, request, REQUEST_TIMEOUT).await?);
     let is_stored = code == millrace_model::ErrorCode::None;
     if is_stored || names_itself(setting, partition, &mut link).await? {
@@ -350,9 +347,7 @@ async fn names_itself(setting: &ClientContext, partition: i32, link: &mut Link) 
         topics: None,
         ..MetadataRequest::default()
     };
-    let Response::Metadata(metadata) = link.call(METADATA, all).await? else {
-        return None;
-    };
+    let metadata = link.call(METADATA, all).await?;
     let mut topics = metadata.topics.iter();
     let topic = topics.find(|it| it.name.as_deref() == Some(setting.topic))?;
     let known = topic

@@ -8,9 +8,9 @@ use millrace_runtime::sleep;
 
 use super::client::{CoordinatorType, pause};
 use super::coordinator::Coordinator;
-use super::fault_free::code_of;
 use super::producer::request;
 use super::setting::ClientContext;
+use super::topics::code_of;
 use super::transactions::Name;
 
 const INIT_PRODUCER_ID: i16 = 4;

@@ -8,10 +8,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use millrace_kafka::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, ApiKey,
-    EndTxnRequest, InitProducerIdRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic, OffsetFetchRequest, OffsetFetchRequestTopic, Response,
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, EndTxnRequest,
+    InitProducerIdRequest, OffsetFetchRequest, Response, TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_runtime::{elapsed, now, random, sleep};
@@ -19,6 +18,7 @@ use millrace_runtime::{elapsed, now, random, sleep};
 use super::client::CoordinatorType;
 use super::coordinator::Coordinator;
 use super::producer::request;
+use super::requests;
 use super::sending::{Batch, PendingBatches, Terms};
 use super::setting::{ClientContext, TOPIC};
 use super::transactions::Name;
@@ -437,19 +437,8 @@ impl Transactor {
     /// treats it as a committed transaction with its own number.
     async fn commit_beside(&mut self) {
         let name = self.next_name();
-        let request = OffsetCommitRequest {
-            group_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![OffsetCommitRequestPartition {
-                    partition_index: 0,
-                    committed_offset: i64::try_from(name.number).expect("the count is small"),
-                    ..OffsetCommitRequestPartition::default()
-                }],
-                ..Default::default()
-            }],
-            ..OffsetCommitRequest::default()
-        };
+        let offset = i64::try_from(name.number).expect("the count is small");
+        let request = requests::offset_commit(&self.id, TOPIC, [0], offset);
         self.setting.transactions.has_offset(name);
         self.setting.transactions.record_commit_request(name);
         match done(self.group.call(OFFSET_COMMIT, request).await) {
@@ -461,13 +450,8 @@ impl Transactor {
     /// Fetches and checks the group's stable offset.
     async fn look_at_offset(&mut self) {
         let request = OffsetFetchRequest {
-            group_id: self.id.clone(),
-            topics: Some(vec![OffsetFetchRequestTopic {
-                name: TOPIC.to_owned(),
-                partition_indexes: vec![0],
-            }]),
             require_stable: true,
-            ..OffsetFetchRequest::default()
+            ..requests::offset_fetch(&self.id, TOPIC, 1)
         };
         match self.group.call(OFFSET_FETCH, request).await {
             (Response::OffsetFetch(found), ErrorCode::None) => {
@@ -506,12 +490,9 @@ impl Transactor {
             Some(stamp),
             records,
         );
-        let version = self.flow.produce();
-        if link.send(version, &request).await.is_none() {
-            return;
-        }
-        let answer = link.receive(ApiKey::Produce, version, CLOCKS).await;
-        if let Ok(Response::Produce(answer)) = answer
+        if let Some(Response::Produce(answer)) = link
+            .exchange(self.flow.produce(), &request.into(), CLOCKS)
+            .await
             && answer.responses[0].partition_responses[0].error_code == 0
         {
             self.violate("writes although another producer has taken its id");

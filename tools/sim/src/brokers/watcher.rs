@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use millrace_kafka::{
-    ApiKey, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic, Response,
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
 };
 use millrace_runtime::{random, sleep};
 
 use super::client::{Link, RESPONSE_TIMEOUT};
+use super::requests;
 use super::setting::ClientContext;
 
 const LIST_OFFSETS: i16 = 6;
@@ -53,24 +54,15 @@ impl Watcher {
         let Self { setting, partition } = self;
         let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
         setting.ledger.sighted(*partition, epoch);
-        let questions = [
-            (OFFSET_FOR_LEADER_EPOCH, self.start_of(epoch).into()),
-            (
-                LIST_OFFSETS,
-                question(setting.topic, *partition, epoch, LATEST).into(),
-            ),
-        ];
-        for (version, question) in &questions {
-            link.send(*version, question).await?;
-        }
-        let api = ApiKey::OffsetForLeaderEpoch;
+        let start = self.start_of(epoch).into();
+        let end = requests::list_offsets(setting.topic, [*partition], epoch, LATEST).into();
+        link.send(OFFSET_FOR_LEADER_EPOCH, &start).await?;
+        link.send(LIST_OFFSETS, &end).await?;
         let start = link
-            .receive(api, OFFSET_FOR_LEADER_EPOCH, RESPONSE_TIMEOUT)
-            .await;
-        let Response::OffsetForLeaderEpoch(start) = start.ok()? else {
-            return None;
-        };
-        let end = link.receive(ApiKey::ListOffsets, LIST_OFFSETS, RESPONSE_TIMEOUT);
+            .receive::<OffsetForLeaderEpochRequest>(OFFSET_FOR_LEADER_EPOCH, RESPONSE_TIMEOUT)
+            .await
+            .ok()?;
+        let end = link.receive::<ListOffsetsRequest>(LIST_OFFSETS, RESPONSE_TIMEOUT);
         let end = offset_of(end.await.ok()?)?;
         self.note(epoch, end);
         let start = start.topics.first()?.partitions.first()?;
@@ -119,31 +111,11 @@ pub(super) async fn offset_at(
     epoch: i32,
     at: i64,
 ) -> Option<u64> {
-    offset_of(
-        link.call(LIST_OFFSETS, question(topic, partition, epoch, at))
-            .await?,
-    )
+    let request = requests::list_offsets(topic, [partition], epoch, at);
+    offset_of(link.call(LIST_OFFSETS, request).await?)
 }
 
-fn question(topic: &str, partition: i32, epoch: i32, at: i64) -> ListOffsetsRequest {
-    ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.to_owned(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: partition,
-                current_leader_epoch: epoch,
-                timestamp: at,
-            }],
-        }],
-        ..ListOffsetsRequest::default()
-    }
-}
-
-fn offset_of(answer: Response) -> Option<u64> {
-    let Response::ListOffsets(response) = answer else {
-        return None;
-    };
+fn offset_of(response: ListOffsetsResponse) -> Option<u64> {
     let partition_response = response.topics.first()?.partitions.first()?;
     (partition_response.error_code == 0).then_some(())?;
     Some(u64::try_from(partition_response.offset).unwrap_or(0))

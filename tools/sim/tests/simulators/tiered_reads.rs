@@ -5,7 +5,8 @@ use std::time::Duration;
 use millrace_engine::planted::{Planted, plant};
 use millrace_kafka::*;
 use millrace_model::TransactionResult::Abort;
-use millrace_model::{BatchBuilder, BatchHeader, BatchSpec, ErrorCode, Header, Timestamp};
+use millrace_model::{BatchHeader, ErrorCode, Timestamp};
+use millrace_sim::brokers::requests;
 use millrace_sim::brokers::tiering::{Script, healthy};
 use millrace_tier::memory::Faults;
 
@@ -29,30 +30,8 @@ impl Cold {
             ("local.retention.bytes", "0"),
             ("segment.ms", "400"),
         ];
-        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-        };
-        let assignment = |partition_index| CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: vec![1],
-        };
-        let topics = vec![CreatableTopic {
-            name: TOPIC.to_owned(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: (0..partitions).map(assignment).collect(),
-            configs: settings.map(config).into(),
-        }];
-        cold.0.call(
-            1,
-            5,
-            CreateTopicsRequest {
-                topics,
-                timeout_ms: 5_000,
-                validate_only: false,
-            },
-        );
+        let request = requests::create_topic_on(TOPIC, partitions, &[1], &settings);
+        cold.0.call(1, 5, request);
         (0..batches).for_each(|offset| cold.produce(0..partitions, offset, len));
         cold.0.until("all records are evicted", || {
             cold.0.pass(SECOND);
@@ -65,35 +44,12 @@ impl Cold {
     }
 
     fn produce(&self, partitions: std::ops::Range<i32>, offset: i64, len: usize) {
-        let (mut builder, headers): (_, [Header<'_>; 0]) = (BatchBuilder::new(), []);
-        builder
-            .append(None, Some(&vec![7; len]), headers, Timestamp(10 * offset))
-            .unwrap();
-        let records = Some(builder.build(&BatchSpec::default()).unwrap().into());
-        let first = PartitionProduceData { index: 0, records };
-        let partition_data = partitions
-            .map(|index| PartitionProduceData {
-                index,
-                ..first.clone()
-            })
-            .collect();
-        let topic_data = vec![TopicProduceData {
-            name: TOPIC.to_owned(),
-            partition_data,
-            ..Default::default()
-        }];
-        let Response::Produce(response) = self.0.call(
-            1,
-            9,
-            ProduceRequest {
-                acks: -1,
-                timeout_ms: 30_000,
-                topic_data,
-                transactional_id: None,
-            },
-        ) else {
-            panic!("another response");
+        let batch = requests::batch(None, Some(&vec![7; len]), Timestamp(10 * offset));
+        let request = ProduceRequest {
+            timeout_ms: 30_000,
+            ..requests::produce(TOPIC, partitions, batch)
         };
+        let response = ProduceRequest::response(self.0.call(1, 9, request));
         for result in &response.responses[0].partition_responses {
             assert_eq!((result.error_code, result.base_offset), (0, offset));
         }
@@ -105,60 +61,26 @@ impl Cold {
         timestamp: i64,
         timeout_ms: i32,
     ) -> Vec<ListOffsetsPartitionResponse> {
-        let partition = |partition_index| ListOffsetsPartition {
-            partition_index,
-            timestamp,
-            ..Default::default()
+        let request = ListOffsetsRequest {
+            timeout_ms,
+            ..requests::list_offsets(TOPIC, 0..partitions, -1, timestamp)
         };
-        let topics = vec![ListOffsetsTopic {
-            name: TOPIC.to_owned(),
-            partitions: (0..partitions).map(partition).collect(),
-        }];
-        match self.0.call(
-            1,
-            11,
-            ListOffsetsRequest {
-                replica_id: -1,
-                isolation_level: 0,
-                topics,
-                timeout_ms,
-            },
-        ) {
-            Response::ListOffsets(mut response) => response.topics.remove(0).partitions,
-            other => panic!("{other:?}"),
-        }
+        let mut response = ListOffsetsRequest::response(self.0.call(1, 11, request));
+        response.topics.remove(0).partitions
     }
 
     /// Fetches with a wait of 10 ms, and advances the position of each partition that has one.
     /// Returns the time taken.
     fn fetch(&self, positions: &mut [i64]) -> Duration {
-        let partition = |(partition, &fetch_offset)| FetchPartition {
-            partition,
-            fetch_offset,
-            partition_max_bytes: 1 << 20,
-            ..Default::default()
-        };
-        let partitions = (0..)
-            .zip(&*positions)
-            .filter(|(_, offset)| **offset >= 0)
-            .map(partition)
-            .collect();
-        let topics = vec![FetchTopic {
-            topic: TOPIC.to_owned(),
-            partitions,
-            ..Default::default()
-        }];
+        let offsets = (0..).zip(positions.iter().copied());
+        let offsets = offsets.filter(|(_, offset)| *offset >= 0);
         let request = FetchRequest {
             max_wait_ms: 10,
-            min_bytes: 1,
             max_bytes: 50 << 20,
-            topics,
-            ..Default::default()
+            ..requests::fetch(TOPIC, offsets, 1 << 20)
         };
         let started_at = self.0.world.age();
-        let Response::Fetch(response) = self.0.call(1, 11, request) else {
-            panic!("another response");
-        };
+        let response = FetchRequest::response(self.0.call(1, 11, request));
         for data in &response.responses[0].partitions {
             assert_eq!(data.error_code, 0);
             let (bytes, mut at) = (data.records.chunks().concat(), 0);

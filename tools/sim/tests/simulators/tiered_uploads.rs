@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_kafka::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use millrace_kafka::DeleteRecordsRequest;
 use millrace_model::ErrorCode;
 use millrace_model::TransactionResult::Abort;
+use millrace_sim::brokers::requests;
 use millrace_sim::brokers::tiering::{Script, healthy};
 use millrace_tier::keys;
 use millrace_tier::memory::Faults;
@@ -58,21 +59,11 @@ fn the_log_start_in_the_head_holds_for_a_replica_that_missed_it() {
     cluster.produce(0..10);
     cluster.until_evicted(3, 10);
     cluster.isolate(2);
-    let topics = vec![DeleteRecordsTopic {
-        name: Script::TOPIC.to_owned(),
-        partitions: vec![DeleteRecordsPartition {
-            partition_index: 0,
-            offset: 4,
-        }],
-    }];
-    cluster.call(
-        2,
-        2,
-        DeleteRecordsRequest {
-            topics,
-            timeout_ms: 100,
-        },
-    );
+    let request = DeleteRecordsRequest {
+        timeout_ms: 100,
+        ..requests::delete_records(Script::TOPIC, 0, 4)
+    };
+    cluster.call(2, 2, request);
     cluster.until("the head is trimmed", || cluster.head().log_start.0 == 4);
     cluster.crash(2);
     cluster.until_in_sync(&[3]);

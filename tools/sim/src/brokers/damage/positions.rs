@@ -4,9 +4,11 @@ use millrace_kafka::Response;
 use millrace_model::ErrorCode;
 
 use crate::brokers::client::CoordinatorType;
-use crate::brokers::committer::{OFFSET_COMMIT, OFFSET_FETCH, commit_request, fetch_request};
+use crate::brokers::committer::{OFFSET_COMMIT, OFFSET_FETCH};
 use crate::brokers::coordinator::Coordinator;
 use crate::brokers::queues::admin;
+use crate::brokers::requests;
+use crate::brokers::setting::TOPIC;
 use crate::brokers::tiering::Script;
 
 const GROUP: &str = "consumers";
@@ -17,9 +19,8 @@ impl Script {
     pub fn store_positions(&self, offset: i64) {
         self.retry("the positions are stored", async move |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
-            let (_, code) = coordinator
-                .call(OFFSET_COMMIT, commit_request(GROUP, offset))
-                .await;
+            let request = requests::offset_commit(GROUP, TOPIC, [0], offset);
+            let (_, code) = coordinator.call(OFFSET_COMMIT, request).await;
             assert_eq!(code, ErrorCode::None);
             admin::alter(client, 0, SHARE_GROUP, offset).await
         });
@@ -30,8 +31,8 @@ impl Script {
     pub fn positions(&self) -> [i64; 2] {
         self.retry("the positions are read", async |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
-            let (Response::OffsetFetch(found), _) =
-                coordinator.call(OFFSET_FETCH, fetch_request(GROUP)).await
+            let request = requests::offset_fetch(GROUP, TOPIC, 1);
+            let (Response::OffsetFetch(found), _) = coordinator.call(OFFSET_FETCH, request).await
             else {
                 panic!("expected an OffsetFetch response");
             };

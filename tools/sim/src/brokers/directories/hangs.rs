@@ -5,24 +5,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use millrace_kafka::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-    ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, Request, Response,
-    ShareFetchRequest, ShareGroupHeartbeatRequest, SharePartition, ShareTopic,
+    Call, ListGroupsRequest, OffsetCommitRequest, ShareFetchRequest, SharePartition, ShareTopic,
 };
-use millrace_model::{
-    BatchBuilder, BatchSpec, ErrorCode, Header, LogId, Offset, PartitionId, Timestamp,
-};
-use millrace_runtime::{elapsed, now, sleep, wall};
+use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
+use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::disk::Disk as _;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::{AFFECTED, Cluster, PARTITIONS, REQUEST_TIMEOUT, TOPIC, simulate};
-use crate::brokers::client::{CoordinatorType, Link, pause, within};
-use crate::brokers::fault_free::code_of;
-use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel};
+use crate::brokers::client::{CoordinatorType, Link, PRODUCE, pause, retry, within};
 use crate::brokers::native::READ_LEN;
-use crate::brokers::transient_topics::{PRODUCE, batch, delete};
+use crate::brokers::requests::{self, Resource};
+use crate::brokers::topics::{code_of, try_delete};
 
 const ALTER_CONFIGS: i16 = 1;
 const LIST_GROUPS: i16 = 4;
@@ -30,9 +24,6 @@ const LIST_OFFSETS: i16 = 6;
 const OFFSET_COMMIT: i16 = 7;
 const SHARE_FETCH: i16 = 2;
 const SHARE_HEARTBEAT: i16 = 1;
-
-const TOPIC_RESOURCE: i8 = 2;
-const GROUP_RESOURCE: i8 = 32;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -70,12 +61,10 @@ pub fn share_fetches() -> [Vec<usize>; 2] {
         let poll = async || {
             let started_at = now();
             while elapsed(started_at) < 2 * SECOND {
-                let Some(Response::ShareFetch(response)) = link
+                let response = link
                     .call_within(SHARE_FETCH, request.clone(), REQUEST_TIMEOUT)
                     .await
-                else {
-                    panic!("the ShareFetch has no response");
-                };
+                    .expect("the broker responds");
                 assert_eq!(response.error_code, 0);
                 request.share_session_epoch += 1;
                 let all = response.responses.iter().flat_map(|it| &it.partitions);
@@ -143,7 +132,7 @@ pub fn compactions() -> [Vec<usize>; 2] {
     with_cold_records(async |cluster, since| {
         let poll = async || {
             cluster
-                .configure(TOPIC_RESOURCE, "cleanup.policy", "compact")
+                .configure(Resource::Topic, "cleanup.policy", "compact")
                 .await;
             sleep(4 * SECOND).await;
             let offsets = cluster.offsets_at(since).await;
@@ -175,7 +164,7 @@ pub fn deletions() -> [Vec<usize>; 2] {
             created.expect("the disk has no fault");
         }
         let poll = async || {
-            assert!(delete(&cluster.client, TOPIC).await);
+            assert!(try_delete(&cluster.client, TOPIC).await.is_some());
             sleep(SECOND).await;
             let mut counts = Vec::new();
             for at in 0..paths.len() {
@@ -196,7 +185,7 @@ pub fn group_listing() -> (Duration, usize) {
             let mut link = cluster.coordinator().await;
             while !matches!(
                 link.call(OFFSET_COMMIT, commit(group, 0)).await,
-                Some(Response::OffsetCommit(it)) if it.topics[0].partitions[0].error_code == 0
+                Some(it) if it.topics[0].partitions[0].error_code == 0
             ) {
                 pause().await;
             }
@@ -204,17 +193,14 @@ pub fn group_listing() -> (Duration, usize) {
         }
         cluster.hang(true);
         for (group, link) in links.iter_mut().enumerate() {
-            link.send(OFFSET_COMMIT, &commit(group, 1)).await;
+            link.send(OFFSET_COMMIT, &commit(group, 1).into()).await;
         }
         sleep(SECOND / 10).await;
         let started_at = now();
-        match cluster
+        let listed = cluster
             .call(LIST_GROUPS, ListGroupsRequest::default())
-            .await
-        {
-            Response::ListGroups(it) => (elapsed(started_at), it.groups.len()),
-            other => panic!("expected a ListGroups response, got {other:?}"),
-        }
+            .await;
+        (elapsed(started_at), listed.groups.len())
     })
 }
 
@@ -222,19 +208,12 @@ pub fn group_listing() -> (Duration, usize) {
 /// key, and `test` receives their timestamp.
 fn with_cold_records<T: 'static>(test: impl AsyncFnOnce(&Cluster, Timestamp) -> T + 'static) -> T {
     simulate(1, 1, 4, "16MiB", async move |cluster| {
-        let (mut link, mut builder) = (cluster.link().await, BatchBuilder::new());
+        let mut link = cluster.link().await;
         sleep(SECOND).await;
-        let (since, headers): (_, [Header<'_>; 0]) = (Timestamp(wall().as_millis() as i64), []);
-        let added = builder.append(Some(b"key"), Some(&vec![0; 64 << 10]), headers, since);
-        added.expect("one record fits in a batch");
-        let records = builder
-            .build(&BatchSpec::default())
-            .expect("the batch has a record");
+        let since = requests::timestamp();
+        let batch = requests::batch(Some(b"key"), Some(&vec![0; 64 << 10]), since);
         for number in 0..20 * PARTITIONS {
-            let mut request = batch(TOPIC, number % PARTITIONS, -1, 0);
-            if let Request::Produce(produce) = &mut request {
-                produce.topic_data[0].partition_data[0].records = Some(records.clone().into());
-            }
+            let request = requests::produce(TOPIC, [number % PARTITIONS], batch.clone());
             let response = link.call(PRODUCE, request).await;
             assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
         }
@@ -247,21 +226,8 @@ fn partitions(selects: impl Fn(usize) -> bool) -> Vec<usize> {
     (0..PARTITIONS as usize).filter(|it| selects(*it)).collect()
 }
 
-fn commit(group: usize, committed_offset: i64) -> Request {
-    let partitions = vec![OffsetCommitRequestPartition {
-        committed_offset,
-        ..Default::default()
-    }];
-    let topics = vec![OffsetCommitRequestTopic {
-        name: TOPIC.to_owned(),
-        partitions,
-        ..Default::default()
-    }];
-    Request::from(OffsetCommitRequest {
-        group_id: group.to_string(),
-        topics,
-        ..Default::default()
-    })
+fn commit(group: usize, offset: i64) -> OffsetCommitRequest {
+    requests::offset_commit(&group.to_string(), TOPIC, [0], offset)
 }
 
 impl Cluster {
@@ -292,15 +258,10 @@ impl Cluster {
     }
 
     async fn coordinator(&self) -> Link {
-        loop {
-            match self.client.coordinator(CoordinatorType::Group, TOPIC).await {
-                Some(link) => return link,
-                None => pause().await,
-            }
-        }
+        retry(async || self.client.coordinator(CoordinatorType::Group, TOPIC).await).await
     }
 
-    async fn call(&self, version: i16, request: impl Into<Request>) -> Response {
+    async fn call<R: Call>(&self, version: i16, request: R) -> R::Response {
         let response = self
             .link()
             .await
@@ -310,41 +271,20 @@ impl Cluster {
     }
 
     /// Changes a setting of the topic, or of the group with the same name.
-    async fn configure(&self, resource_type: i8, name: &str, value: &str) {
-        let configs = vec![IncrementalAlterableConfig {
-            name: name.to_owned(),
-            config_operation: 0,
-            value: Some(value.to_owned()),
-        }];
-        let resources = vec![IncrementalAlterConfigsResource {
-            resource_type,
-            resource_name: TOPIC.to_owned(),
-            configs,
-        }];
-        let request = IncrementalAlterConfigsRequest {
-            resources,
-            validate_only: false,
-        };
-        match self.call(ALTER_CONFIGS, request).await {
-            Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
-            other => panic!("{name} was rejected: {other:?}"),
-        }
+    async fn configure(&self, resource: Resource, name: &str, value: &str) {
+        let request = requests::alter_configs(resource, TOPIC, &[(name, value)]);
+        let response = self.call(ALTER_CONFIGS, request).await;
+        assert_eq!(response.responses[0].error_code, 0, "{name}: {response:?}");
     }
 
     /// Waits until all partitions are assigned, and returns the first request of a session.
     async fn join_share_group(&self) -> ShareFetchRequest {
-        self.configure(GROUP_RESOURCE, "share.auto.offset.reset", "earliest")
+        self.configure(Resource::Group, "share.auto.offset.reset", "earliest")
             .await;
-        let heartbeat = ShareGroupHeartbeatRequest {
-            group_id: TOPIC.to_owned(),
-            member_id: "member".to_owned(),
-            subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-            ..Default::default()
-        };
+        let heartbeat = requests::share_heartbeat(TOPIC, "member", TOPIC);
         let mut link = self.coordinator().await;
         let assigned = loop {
-            if let Some(Response::ShareGroupHeartbeat(response)) =
-                link.call(SHARE_HEARTBEAT, heartbeat.clone()).await
+            if let Some(response) = link.call(SHARE_HEARTBEAT, heartbeat.clone()).await
                 && let Some(topic) = response
                     .assignment
                     .and_then(|mut it| it.topic_partitions.pop())
@@ -374,23 +314,8 @@ impl Cluster {
 
     /// Returns each partition's first offset at a time, or `None` for a storage error.
     async fn offsets_at(&self, time: Timestamp) -> Vec<Option<i64>> {
-        let partition = |partition_index| ListOffsetsPartition {
-            partition_index,
-            current_leader_epoch: -1,
-            timestamp: time.0,
-        };
-        let topics = vec![ListOffsetsTopic {
-            name: TOPIC.to_owned(),
-            partitions: (0..PARTITIONS).map(partition).collect(),
-        }];
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics,
-            ..Default::default()
-        };
-        let Response::ListOffsets(response) = self.call(LIST_OFFSETS, request).await else {
-            panic!("expected a ListOffsets response");
-        };
+        let request = requests::list_offsets(TOPIC, 0..PARTITIONS, -1, time.0);
+        let response = self.call(LIST_OFFSETS, request).await;
         let results = response.topics[0].partitions.iter();
         results
             .map(|it| match ErrorCode::from_i16(it.error_code) {
@@ -402,33 +327,10 @@ impl Cluster {
     }
 
     async fn fetch_all(&self) -> Attempt {
-        let request_for = |partition| {
-            let params = FetchParams {
-                topic: TOPIC,
-                partition,
-                from: 0,
-                view: IsolationLevel::Committed,
-                leader_epoch: -1,
-                max_bytes: 80 << 10,
-                wait: Duration::ZERO,
-            };
-            params.request()
-        };
-        let mut request = request_for(0);
-        request.max_bytes = i32::MAX;
-        let others = (1..PARTITIONS).flat_map(|it| request_for(it).topics.remove(0).partitions);
-        request.topics[0].partitions.extend(others);
-        let (mut link, _) = self.client.leader(TOPIC, 0).await.expect("the broker runs");
-        let started_at = now();
-        let Some(Response::Fetch(response)) =
-            link.call_within(FETCH, request, REQUEST_TIMEOUT).await
-        else {
-            panic!("the Fetch has no response");
-        };
-        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-        let empty = partitions.filter(|it| it.records.is_empty());
+        let (duration, partitions) = self.fetch(&[0; PARTITIONS as usize]).await;
+        let empty = partitions.iter().filter(|it| it.records.is_empty());
         (
-            elapsed(started_at),
+            duration,
             empty.map(|it| it.partition_index as usize).collect(),
         )
     }

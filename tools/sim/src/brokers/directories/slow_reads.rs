@@ -4,11 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_lite::future::{or, poll_once};
-use millrace_kafka::Response;
 use millrace_runtime::sleep;
 
-use super::{Cluster, PARTITIONS, REQUEST_TIMEOUT, TOPIC, simulate};
-use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel};
+use super::{Cluster, PARTITIONS, simulate};
 
 /// Fetches at the end of all partitions while a Fetch of their uncached records hangs.
 ///
@@ -47,31 +45,6 @@ pub fn fetch_beside_a_waiting_read(seed: u64) {
 
 /// Fetches each partition at its offset, on a new connection. Returns the high watermarks.
 async fn fetch(cluster: &Cluster, offsets: &[i64]) -> Vec<i64> {
-    let mut requests = (0..).zip(offsets).map(|(partition, &from)| {
-        let params = FetchParams {
-            topic: TOPIC,
-            partition,
-            from: from.cast_unsigned(),
-            view: IsolationLevel::Committed,
-            leader_epoch: -1,
-            max_bytes: 80 << 10,
-            wait: Duration::ZERO,
-        };
-        params.request()
-    });
-    let mut request = requests.next().expect("the topic has partitions");
-    request.max_bytes = i32::MAX;
-    let others = requests.flat_map(|mut it| it.topics.remove(0).partitions);
-    request.topics[0].partitions.extend(others);
-    let (mut link, _) = cluster
-        .client
-        .leader(TOPIC, 0)
-        .await
-        .expect("the broker runs");
-    let Some(Response::Fetch(response)) = link.call_within(FETCH, request, REQUEST_TIMEOUT).await
-    else {
-        panic!("the Fetch has no response");
-    };
-    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-    partitions.map(|it| it.high_watermark).collect()
+    let (_, partitions) = cluster.fetch(offsets).await;
+    partitions.iter().map(|it| it.high_watermark).collect()
 }

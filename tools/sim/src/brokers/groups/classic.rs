@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use millrace_kafka::{
-    HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, Response,
+    HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
     SyncGroupRequest, SyncGroupRequestAssignment,
 };
 use millrace_model::ErrorCode;
@@ -79,17 +79,15 @@ impl Classic {
             member_id: self.id.clone(),
             group_instance_id: None,
         };
-        let code = match link.call(HEARTBEAT, request).await {
-            Some(Response::Heartbeat(response)) => ErrorCode::from_i16(response.error_code),
-            Some(other) => panic!("expected a Heartbeat response, got {other:?}"),
-            None => return HeartbeatOutcome::NoResponse,
+        let Some(response) = link.call(HEARTBEAT, request).await else {
+            return HeartbeatOutcome::NoResponse;
         };
-        match code {
+        match ErrorCode::from_i16(response.error_code) {
             ErrorCode::None => {
                 self.member.claim(coordinator, sent_at);
                 HeartbeatOutcome::Answered
             }
-            _ => self.handle_error(code),
+            code => self.handle_error(code),
         }
     }
 
@@ -115,10 +113,7 @@ impl Classic {
         let time = Duration::from_millis(u64::from(REBALANCE_MS.unsigned_abs()));
         let joined = loop {
             let request = self.join_request();
-            let joined = match link.call_within(JOIN_GROUP, request, time).await? {
-                Response::JoinGroup(joined) => joined,
-                other => panic!("expected a JoinGroup response, got {other:?}"),
-            };
+            let joined = link.call_within(JOIN_GROUP, request, time).await?;
             match ErrorCode::from_i16(joined.error_code) {
                 ErrorCode::None => break joined,
                 ErrorCode::MemberIdRequired => self.id = joined.member_id,
@@ -139,10 +134,7 @@ impl Classic {
             assignments: self.share_out(&joined),
             ..SyncGroupRequest::default()
         };
-        let synced = match link.call_within(SYNC_GROUP, request, time).await? {
-            Response::SyncGroup(synced) => synced,
-            other => panic!("expected a SyncGroup response, got {other:?}"),
-        };
+        let synced = link.call_within(SYNC_GROUP, request, time).await?;
         match ErrorCode::from_i16(synced.error_code) {
             ErrorCode::None => {
                 self.generation = joined.generation_id;

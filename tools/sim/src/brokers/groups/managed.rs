@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_kafka::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopicPartitions, Response,
-};
+use millrace_kafka::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopicPartitions};
 use millrace_model::{ErrorCode, TopicId};
 use millrace_runtime::random;
 
@@ -75,10 +73,8 @@ impl Managed {
             topic_partitions: Some(owned.into_iter().collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let response = match link.call(HEARTBEAT, request).await {
-            Some(Response::ConsumerGroupHeartbeat(response)) => response,
-            Some(other) => panic!("expected a ConsumerGroupHeartbeat response, got {other:?}"),
-            None => return HeartbeatOutcome::NoResponse,
+        let Some(response) = link.call(HEARTBEAT, request).await else {
+            return HeartbeatOutcome::NoResponse;
         };
         match ErrorCode::from_i16(response.error_code) {
             ErrorCode::None => {}

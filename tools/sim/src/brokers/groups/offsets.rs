@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_kafka::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetFetchRequest, OffsetFetchRequestTopic, Response,
-};
+use millrace_kafka::{OffsetCommitRequest, OffsetFetchRequest};
 use millrace_runtime::random;
 
 use super::Member;
 use crate::brokers::client::Link;
+use crate::brokers::requests;
 use crate::trace::{Violation, ensure};
 
 const OFFSET_COMMIT: i16 = 9;
@@ -95,24 +93,11 @@ impl Member {
         let setting = &self.setting;
         let number = self.of(|offsets| offsets.sends(partition, setting.age.get()));
         let request = OffsetCommitRequest {
-            group_id: self.protocol.group().to_owned(),
             generation_id_or_member_epoch: epoch,
             member_id: member.to_owned(),
-            topics: vec![OffsetCommitRequestTopic {
-                name: setting.topic.to_owned(),
-                partitions: vec![OffsetCommitRequestPartition {
-                    partition_index: partition,
-                    committed_offset: number,
-                    ..OffsetCommitRequestPartition::default()
-                }],
-                ..Default::default()
-            }],
-            ..OffsetCommitRequest::default()
+            ..requests::offset_commit(self.protocol.group(), setting.topic, [partition], number)
         };
-        let answer = link.call(OFFSET_COMMIT, request).await?;
-        let Response::OffsetCommit(done) = answer else {
-            panic!("expected an OffsetCommit response, got {answer:?}");
-        };
+        let done = link.call(OFFSET_COMMIT, request).await?;
         if done.topics.first()?.partitions.first()?.error_code == 0 {
             let now = setting.age.get();
             self.of(|offsets| offsets.is_acknowledged(partition, number, now));
@@ -128,18 +113,10 @@ impl Member {
         let setting = &self.setting;
         let sent_at = setting.age.get();
         let request = OffsetFetchRequest {
-            group_id: self.protocol.group().to_owned(),
-            topics: Some(vec![OffsetFetchRequestTopic {
-                name: setting.topic.to_owned(),
-                partition_indexes: (0..setting.partitions).collect(),
-            }]),
             require_stable: true,
-            ..OffsetFetchRequest::default()
+            ..requests::offset_fetch(self.protocol.group(), setting.topic, setting.partitions)
         };
-        let answer = link.call(OFFSET_FETCH, request).await?;
-        let Response::OffsetFetch(found) = answer else {
-            panic!("expected an OffsetFetch response, got {answer:?}");
-        };
+        let found = link.call(OFFSET_FETCH, request).await?;
         for fetched in &found.topics.first()?.partitions {
             if (found.error_code, fetched.error_code) == (0, 0) {
                 let (partition, offset) = (fetched.partition_index, fetched.committed_offset);

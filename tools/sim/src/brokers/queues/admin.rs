@@ -1,28 +1,26 @@
 //! Creates the topics of a queue history, and configures, describes, resets and deletes share groups.
 
+use std::fmt::Debug;
 use std::rc::Rc;
 
 use millrace_kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
-    AlterShareGroupOffsetsRequestTopic, DeleteGroupsRequest, DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
-    DescribeShareGroupOffsetsResponsePartition, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig, Request, Response,
+    AlterShareGroupOffsetsRequestTopic, Call, DeleteGroupsRequest,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsRequestTopic, DescribeShareGroupOffsetsResponsePartition,
 };
 use millrace_model::{ErrorCode, TopicId};
 use millrace_runtime::random;
 
 use super::deliveries::Position;
 use super::{
-    BACKOFF_MS, DEAD_LETTERS, DELIVERY_LIMIT, GROUP, LOCK_MS, PARTITIONS, Queue, retry, sleep_ms,
+    BACKOFF_MS, DEAD_LETTERS, DELIVERY_LIMIT, GROUP, LOCK_MS, PARTITIONS, Queue, sleep_ms,
 };
-use crate::brokers::client::{Client, CoordinatorType};
+use crate::brokers::client::{Client, CoordinatorType, retry};
+use crate::brokers::requests::{self, Resource};
 use crate::brokers::setting::TOPIC;
-use crate::brokers::transient_topics;
+use crate::brokers::topics::try_create;
 use crate::trace::Violation;
-
-/// Kafka's resource type for group settings.
-const GROUP_RESOURCE: i8 = 32;
 
 /// The start offsets of a group before and after its reset.
 const OLD_START: i64 = 2;
@@ -37,12 +35,8 @@ pub(super) async fn create(client: Client, has_delays: bool) -> TopicId {
     ];
     let enabled = [("errors.deadletterqueue.group.enable", "true")];
     retry(async || {
-        transient_topics::create(&client, TOPIC, PARTITIONS, 3, &settings)
-            .await
-            .then_some(())?;
-        transient_topics::create(&client, DEAD_LETTERS, 1, 1, &enabled)
-            .await
-            .then_some(())?;
+        try_create(&client, TOPIC, PARTITIONS, 3, &settings).await?;
+        try_create(&client, DEAD_LETTERS, 1, 1, &enabled).await?;
         configure(&client).await?;
         client.coordinator(CoordinatorType::Group, GROUP).await?;
         let topic = client.metadata(TOPIC).await?.topics.pop()?;
@@ -53,34 +47,15 @@ pub(super) async fn create(client: Client, has_delays: bool) -> TopicId {
 
 async fn configure(client: &Client) -> Option<()> {
     let settings = [
-        ("share.auto.offset.reset", "earliest".to_owned()),
-        ("share.record.lock.duration.ms", LOCK_MS.to_string()),
-        ("share.delivery.count.limit", DELIVERY_LIMIT.to_string()),
-        ("share.retry.backoff.ms", BACKOFF_MS.to_string()),
-        ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
-        (
-            "errors.deadletterqueue.copy.record.enable",
-            "true".to_owned(),
-        ),
+        ("share.auto.offset.reset", "earliest"),
+        ("share.record.lock.duration.ms", &LOCK_MS.to_string()),
+        ("share.delivery.count.limit", &DELIVERY_LIMIT.to_string()),
+        ("share.retry.backoff.ms", &BACKOFF_MS.to_string()),
+        ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
     ];
-    let configs = settings.map(|(name, value)| IncrementalAlterableConfig {
-        name: name.to_owned(),
-        config_operation: 0,
-        value: Some(value),
-    });
-    let resource = IncrementalAlterConfigsResource {
-        resource_type: GROUP_RESOURCE,
-        resource_name: GROUP.to_owned(),
-        configs: configs.into(),
-    };
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        validate_only: false,
-    };
-    let Response::IncrementalAlterConfigs(response) = client.any().await?.call(1, request).await?
-    else {
-        return None;
-    };
+    let request = requests::alter_configs(Resource::Group, GROUP, &settings);
+    let response = client.any().await?.call(1, request).await?;
     tracing::debug!(?response, "configured the group");
     (response.responses.first()?.error_code == 0).then_some(())
 }
@@ -144,12 +119,12 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     }
 }
 
-async fn call(
+async fn call<R: Call<Response: Debug>>(
     client: &Client,
     group: &str,
     version: i16,
-    request: impl Into<Request>,
-) -> Option<Response> {
+    request: R,
+) -> Option<R::Response> {
     let mut link = client.coordinator(CoordinatorType::Group, group).await?;
     let response = link.call(version, request).await;
     tracing::debug!(group, to = %link.to(), ?response, "asked a coordinator");
@@ -170,10 +145,7 @@ pub(in crate::brokers) async fn describe(
         topics: Some(vec![topic]),
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    let Response::DescribeShareGroupOffsets(mut response) = call(client, group, 1, request).await?
-    else {
-        return None;
-    };
+    let mut response = call(client, group, 1, request).await?;
     let found = response.groups.pop()?.topics.pop()?.partitions.pop();
     found.filter(|it| it.error_code == 0)
 }
@@ -196,9 +168,7 @@ pub(in crate::brokers) async fn alter(
         group_id: group.to_owned(),
         topics,
     };
-    let Response::AlterShareGroupOffsets(response) = call(client, group, 0, request).await? else {
-        return None;
-    };
+    let response = call(client, group, 0, request).await?;
     let code = response.responses.first()?.partitions.first()?.error_code;
     (response.error_code == 0 && code == 0).then_some(())
 }
@@ -208,9 +178,7 @@ pub(super) async fn delete(client: &Client, group: &str) -> Option<ErrorCode> {
     let request = DeleteGroupsRequest {
         groups_names: vec![group.to_owned()],
     };
-    let Response::DeleteGroups(response) = call(client, group, 2, request).await? else {
-        return None;
-    };
+    let response = call(client, group, 2, request).await?;
     let code = ErrorCode::from_i16(response.results.first()?.error_code);
     matches!(code, ErrorCode::None | ErrorCode::GroupIdNotFound).then_some(code)
 }

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use millrace_kafka::{Response, ShareGroupHeartbeatRequest};
+use millrace_kafka::ShareGroupHeartbeatRequest;
 
-use super::{admin, retry};
-use crate::brokers::client::{Client, CoordinatorType};
+use super::admin;
+use crate::brokers::client::{Client, CoordinatorType, retry};
 use crate::brokers::faults::Fault;
 use crate::brokers::history::{HEAL, History, Summary};
-use crate::brokers::transient_topics;
+use crate::brokers::requests;
+use crate::brokers::topics::create;
 use crate::trace::Violation;
 
 /// Each broker leads one partition.
@@ -31,11 +32,8 @@ impl History {
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
             let topic = format!("cut-{a}-{b}");
             let (client, name) = (self.setting.client.clone(), topic.clone());
-            let created = self.client(retry(async move || {
-                transient_topics::create(&client, &name, PARTITIONS, 3, &[])
-                    .await
-                    .then_some(())
-            }));
+            let created =
+                self.client(async move { create(&client, &name, PARTITIONS, 3, &[]).await });
             self.wait_for(
                 &created,
                 self.world.age() + HEAL,
@@ -65,17 +63,12 @@ impl History {
 async fn use_group(client: Client, group: String, topic: String) {
     let heartbeat = async |member_epoch| {
         let request = ShareGroupHeartbeatRequest {
-            group_id: group.clone(),
-            member_id: "member".to_owned(),
             member_epoch,
-            subscribed_topic_names: Some(vec![topic.clone()]),
-            ..Default::default()
+            ..requests::share_heartbeat(&group, "member", &topic)
         };
         let mut link = client.coordinator(CoordinatorType::Group, &group).await?;
-        match link.call(1, request).await? {
-            Response::ShareGroupHeartbeat(response) => response.assignment?.topic_partitions.pop(),
-            _ => None,
-        }
+        let response = link.call(1, request).await?;
+        response.assignment?.topic_partitions.pop()
     };
     retry(async || {
         heartbeat(0)

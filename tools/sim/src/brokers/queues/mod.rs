@@ -21,13 +21,14 @@ use millrace_model::TopicId;
 use millrace_runtime::simulated::{Outcome, ProcessId};
 use millrace_runtime::{sleep, wall};
 
-use super::client::pause;
 use super::faults::Fault;
 use super::history::{HEAL, History, LOOK, Summary};
 use super::nemesis::{FIRST_WALL, Nemesis};
 use super::operator::Operator;
 use super::setting::{ClientContext, TOPIC};
 use super::transient_topics;
+use crate::brokers::client::retry;
+use crate::brokers::topics::try_delete;
 use crate::trace::{Violation, ensure};
 use cut_link::cuts_links;
 use deliveries::Deliveries;
@@ -103,16 +104,6 @@ fn now_ms() -> u64 {
 
 async fn sleep_ms(ms: u64) {
     sleep(Duration::from_millis(ms)).await;
-}
-
-/// Repeats `attempt` until it succeeds.
-async fn retry<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    loop {
-        match attempt().await {
-            Some(result) => return result,
-            None => pause().await,
-        }
-    }
 }
 
 impl History {
@@ -257,9 +248,7 @@ impl History {
     /// Deletes the topic under its clients, and checks that all its logs are removed.
     fn delete_queues(&self, nemesis: &mut Nemesis, end: Duration) -> Result<(), Violation> {
         let client = self.setting.client.clone();
-        let deleted = self.client(retry(async move || {
-            transient_topics::delete(&client, TOPIC).await.then_some(())
-        }));
+        let deleted = self.client(retry(async move || try_delete(&client, TOPIC).await));
         self.wait_for(&deleted, end, "the topic was not deleted")?;
         self.pass(5 * LOOK)?;
         let topics = self.topics(end)?;

@@ -5,19 +5,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_kafka::{Request, Response};
+use millrace_kafka::ProduceRequest;
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, Decompressor, ErrorCode, Header, ProducerStamp,
     RecordBatch, Sequence, Timestamp,
 };
 use millrace_runtime::random;
 
-use super::{DEAD_LETTERS, Queue, now_ms, retry, sleep_ms};
-use crate::brokers::client::{Client, Link, pause};
+use super::{DEAD_LETTERS, Queue, now_ms, sleep_ms};
+use crate::brokers::client::{Client, Link, PRODUCE, pause, retry};
 use crate::brokers::fetched::{FETCH, FetchParams, IsolationLevel, next_batch, partition_of};
-use crate::brokers::producer::{Producer, request_for};
+use crate::brokers::producer::Producer;
+use crate::brokers::requests;
 use crate::brokers::setting::TOPIC;
-use crate::brokers::transient_topics::PRODUCE;
 use crate::trace::Violation;
 
 const LONGEST_DELAY_MS: u64 = 2_000;
@@ -81,7 +81,7 @@ pub(super) async fn produce(queue: Rc<Queue>) {
             },
         );
         base_sequence = base_sequence.plus(numbers.len() as u32);
-        let request = request_for(setting, partition, None, batch);
+        let request = requests::produce(setting.topic, [partition], batch);
         for _ in 0..=u8::from(random().is_multiple_of(8)) {
             let base = retry(async || send(&queue, &mut link, &request).await).await;
             for (ticket, number) in (base..).zip(&numbers) {
@@ -130,14 +130,12 @@ fn build(queue: &Queue, stamp: ProducerStamp) -> (Vec<usize>, Bytes) {
 }
 
 /// Returns the batch's base offset. The connection is kept only after a success.
-async fn send(queue: &Queue, kept: &mut Option<Link>, request: &Request) -> Option<u64> {
+async fn send(queue: &Queue, kept: &mut Option<Link>, request: &ProduceRequest) -> Option<u64> {
     let mut link = match kept.take() {
         Some(link) => link,
         None => queue.setting.client.leader(TOPIC, queue.partition).await?.0,
     };
-    let Response::Produce(response) = link.call(PRODUCE, request.clone()).await? else {
-        return None;
-    };
+    let response = link.call(PRODUCE, request.clone()).await?;
     let outcome = &response.responses[0].partition_responses[0];
     let code = ErrorCode::from_i16(outcome.error_code);
     if code == ErrorCode::None {

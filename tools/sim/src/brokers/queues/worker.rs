@@ -7,15 +7,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_kafka::{
-    AcknowledgementBatch, Response, ShareAcknowledgeRequest, ShareFetchPartitionData,
-    ShareFetchRequest, ShareGroupHeartbeatRequest, SharePartition, ShareTopic,
+    AcknowledgementBatch, ShareAcknowledgeRequest, ShareFetchPartitionData, ShareFetchRequest,
+    SharePartition, ShareTopic,
 };
 use millrace_runtime::random;
 
 use super::deliveries::{Delivery, Verdict};
 use super::records::decode;
-use super::{GROUP, LOCK_MS, Queue, now_ms, retry, sleep_ms};
-use crate::brokers::client::{CoordinatorType, Link, pause};
+use super::{GROUP, LOCK_MS, Queue, now_ms, sleep_ms};
+use crate::brokers::client::{CoordinatorType, Link, pause, retry};
+use crate::brokers::requests;
 use crate::brokers::setting::{ClientContext, TOPIC};
 use crate::brokers::watcher::{EARLIEST, offset_at};
 use crate::trace::Violation;
@@ -32,16 +33,9 @@ pub(super) async fn join(setting: ClientContext) {
             .client
             .coordinator(CoordinatorType::Group, GROUP)
             .await?;
-        let request = ShareGroupHeartbeatRequest {
-            group_id: GROUP.to_owned(),
-            member_id: "first".to_owned(),
-            subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-            ..Default::default()
-        };
-        match link.call(HEARTBEAT, request).await? {
-            Response::ShareGroupHeartbeat(response) => response.assignment?.topic_partitions.pop(),
-            _ => None,
-        }
+        let request = requests::share_heartbeat(GROUP, "first", TOPIC);
+        let response = link.call(HEARTBEAT, request).await?;
+        response.assignment?.topic_partitions.pop()
     })
     .await;
 }
@@ -108,7 +102,7 @@ impl Session<'_> {
             .link
             .call_within(SHARE_SESSION, request, FETCH_WAIT)
             .await;
-        let Some(Response::ShareFetch(mut response)) = response else {
+        let Some(mut response) = response else {
             self.queue.deliveries.borrow_mut().lose_fetch();
             return None;
         };
@@ -197,10 +191,7 @@ impl Session<'_> {
             is_renew_ack: false,
             topics: self.topics(batches.collect::<Option<_>>()?),
         };
-        let Response::ShareAcknowledge(response) = self.link.call(SHARE_SESSION, request).await?
-        else {
-            return None;
-        };
+        let response = self.link.call(SHARE_SESSION, request).await?;
         let code = response.responses.first()?.partitions.first()?.error_code;
         tracing::debug!(
             at = now_ms(),

@@ -1,6 +1,5 @@
 //! The cluster of a sweep, and an operator's changes to it.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
@@ -8,21 +7,19 @@ use std::time::Duration;
 
 use millrace_engine::simulated::ReplicaView;
 use millrace_kafka::{
-    AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig, ReassignablePartition,
-    ReassignableTopic, Request, Response,
+    AlterPartitionReassignmentsRequest, Call, ReassignablePartition, ReassignableTopic,
 };
-use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World, counts};
+use millrace_runtime::simulated::{Outcome, ShardId, World, counts};
 
 use super::{Measurement, Shape};
-use crate::brokers::client::{Client, Link, pause};
+use crate::brokers::client::{Client, Link};
 use crate::brokers::machine::Machine;
-use crate::brokers::metadata_checker::MetadataChecker;
+use crate::brokers::requests::{self, Resource};
+use crate::brokers::scripted::{CLIENT, machines};
 use crate::brokers::setting::TOPIC;
-use crate::brokers::transient_topics::{create, delete};
+use crate::brokers::topics::{create, try_delete};
 
 const SEED: u64 = 2;
-const CLIENT: ProcessId = ProcessId(100);
 
 /// The virtual time after which a wait fails.
 pub(super) const LIMIT: Duration = Duration::from_secs(600);
@@ -45,15 +42,8 @@ impl Cluster {
     /// Starts brokers with additional settings in TOML.
     pub(super) fn start(brokers: u32, shape: Shape, settings: &str) -> Self {
         let shards = u8::try_from(shape.shards).expect("the shard count is valid");
-        let machine =
-            |id| Machine::new(id, shards, brokers, format!("{SETTINGS}\n{settings}"), SEED);
-        let machines: Vec<_> = (1..=brokers).map(machine).collect();
-        let client = Client {
-            brokers: machines.iter().map(|it| it.kafka()).collect(),
-            known: Rc::new(Cell::new(1)),
-            name: "sweep".to_owned(),
-            metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-        };
+        let machines = machines(SEED, brokers, shards, &format!("{SETTINGS}\n{settings}"));
+        let client = Client::new("sweep", &machines, 1);
         let cluster = Self {
             world: World::new(SEED),
             machines,
@@ -92,9 +82,7 @@ impl Cluster {
         let (client, partitions) = (self.client.clone(), self.shape.partitions as i32);
         let settings = [("segment.bytes", "16777216")];
         self.finish(&[self.spawn(async move {
-            while !create(&client, TOPIC, partitions, replicas, &settings).await {
-                pause().await;
-            }
+            create(&client, TOPIC, partitions, replicas, &settings).await;
         })]);
         let knows_topic = |it: &Rc<Machine>| it.replicas(TOPIC).len() == self.shape.partitions;
         self.until("all brokers know the topic", || {
@@ -104,7 +92,8 @@ impl Cluster {
 
     pub(super) fn delete_topic(&self) {
         let client = self.client.clone();
-        self.finish(&[self.spawn(async move { assert!(delete(&client, TOPIC).await) })]);
+        let deletion = async move { assert!(try_delete(&client, TOPIC).await.is_some()) };
+        self.finish(&[self.spawn(deletion)]);
         let is_empty = |it: &Rc<Machine>| it.disk().files(Path::new("/data/logs")).is_empty();
         self.until("the logs are removed", || {
             self.machines.iter().all(is_empty)
@@ -113,21 +102,11 @@ impl Cluster {
 
     /// Enables compaction, and waits until it has ended.
     pub(super) fn compact(&self) {
-        let config = |(name, value): (&str, &str)| IncrementalAlterableConfig {
-            name: name.to_owned(),
-            config_operation: 0,
-            value: Some(value.to_owned()),
-        };
         let settings = [("cleanup.policy", "compact"), ("segment.ms", "1000")];
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![IncrementalAlterConfigsResource {
-                resource_type: 2,
-                resource_name: TOPIC.to_owned(),
-                configs: settings.map(config).into(),
-            }],
-            validate_only: false,
-        };
-        self.call(1, request);
+        self.call(
+            1,
+            requests::alter_configs(Resource::Topic, TOPIC, &settings),
+        );
         self.world.run_for(50 * STEP);
         self.until_quiet();
     }
@@ -214,8 +193,8 @@ impl Cluster {
     }
 
     /// Sends a request to the first broker.
-    pub(super) fn call(&self, version: i16, request: impl Into<Request>) -> Response {
-        let (to, request) = (self.client.brokers[0], request.into());
+    pub(super) fn call<R: Call + 'static>(&self, version: i16, request: R) -> R::Response {
+        let to = self.client.brokers[0];
         let outcome =
             self.spawn(async move { call(&mut connect(to).await, version, request).await });
         self.finish(std::slice::from_ref(&outcome));
@@ -271,7 +250,7 @@ pub(super) async fn connect(to: SocketAddr) -> Link {
     Link::connect(to, "sweep").await.expect("the broker runs")
 }
 
-pub(super) async fn call(link: &mut Link, version: i16, request: impl Into<Request>) -> Response {
+pub(super) async fn call<R: Call>(link: &mut Link, version: i16, request: R) -> R::Response {
     let response = link.call_within(version, request, LIMIT).await;
     response.expect("the broker responds")
 }

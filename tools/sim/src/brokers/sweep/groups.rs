@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use millrace_kafka::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopicPartitions, JoinGroupRequest,
-    JoinGroupRequestProtocol, JoinGroupResponse, OffsetCommitRequestPartition, Response,
-    SyncGroupRequest, SyncGroupRequestAssignment,
+    JoinGroupRequestProtocol, JoinGroupResponse, SyncGroupRequest, SyncGroupRequestAssignment,
 };
 use millrace_model::ErrorCode;
 use millrace_runtime::sleep;
@@ -16,8 +15,9 @@ use millrace_runtime::sleep;
 use super::Shape;
 use super::cluster::{Cluster, call, connect};
 use crate::brokers::client::{CoordinatorType, Link, pause};
-use crate::brokers::committer::{OFFSET_COMMIT, commit_request};
+use crate::brokers::committer::OFFSET_COMMIT;
 use crate::brokers::groups::classic::{JOIN_GROUP, SYNC_GROUP, assignment, subscription};
+use crate::brokers::requests;
 use crate::brokers::setting::TOPIC;
 
 const GROUP: &str = "members";
@@ -76,16 +76,8 @@ impl Cluster {
 }
 
 async fn commit(link: &mut Link, group: &str, partitions: i32, offset: i64) -> bool {
-    let mut request = commit_request(group, offset);
-    let partition = |partition_index| OffsetCommitRequestPartition {
-        partition_index,
-        committed_offset: offset,
-        ..OffsetCommitRequestPartition::default()
-    };
-    request.topics[0].partitions = (0..partitions).map(partition).collect();
-    let Response::OffsetCommit(response) = call(link, OFFSET_COMMIT, request).await else {
-        panic!("expected an OffsetCommit response");
-    };
+    let request = requests::offset_commit(group, TOPIC, 0..partitions, offset);
+    let response = call(link, OFFSET_COMMIT, request).await;
     let mut results = response.topics[0].partitions.iter();
     results.all(|it| it.error_code == 0)
 }
@@ -106,9 +98,6 @@ async fn join(mut link: Link, number: usize, shape: Shape, members: Members) {
     };
     while !is_stable() {
         let response = call(&mut link, CONSUMER_GROUP_HEARTBEAT, request.clone()).await;
-        let Response::ConsumerGroupHeartbeat(response) = response else {
-            panic!("expected a ConsumerGroupHeartbeat response");
-        };
         assert_eq!(response.error_code, 0, "{response:?}");
         request.member_epoch = response.member_epoch;
         members.borrow_mut()[number].0 = response.member_epoch;
@@ -144,9 +133,7 @@ async fn join_classic(mut link: Link, shape: Shape) -> i32 {
         ..JoinGroupRequest::default()
     };
     let joined = loop {
-        let Response::JoinGroup(joined) = call(&mut link, JOIN_GROUP, request.clone()).await else {
-            panic!("expected a JoinGroup response");
-        };
+        let joined = call(&mut link, JOIN_GROUP, request.clone()).await;
         match ErrorCode::from_i16(joined.error_code) {
             ErrorCode::MemberIdRequired => request.member_id = joined.member_id,
             ErrorCode::None => break joined,
@@ -160,10 +147,9 @@ async fn join_classic(mut link: Link, shape: Shape) -> i32 {
         assignments: assign(&joined, shape.partitions),
         ..SyncGroupRequest::default()
     };
-    match call(&mut link, SYNC_GROUP, request).await {
-        Response::SyncGroup(synced) if synced.error_code == 0 => joined.generation_id,
-        other => panic!("a member gets no assignment: {other:?}"),
-    }
+    let synced = call(&mut link, SYNC_GROUP, request).await;
+    assert_eq!(synced.error_code, 0, "a member gets no assignment");
+    joined.generation_id
 }
 
 /// Only the group's leader is sent the members.

@@ -4,19 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use millrace_kafka::{
-    ApiKey, FetchPartition, FetchRequest, FetchTopic, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsTopic, PartitionProduceData, ProduceRequest, Request, Response, TopicProduceData,
-};
-use millrace_model::{BatchBuilder, BatchHeader, BatchSpec, ErrorCode, Timestamp};
+use bytes::Bytes;
+use millrace_kafka::{FetchRequest, ProduceRequest};
+use millrace_model::{BatchHeader, ErrorCode, Timestamp};
 use millrace_runtime::simulated::Outcome;
 
 use super::cluster::{Cluster, LIMIT, call, connect};
-use crate::brokers::fault_free::code_of;
+use crate::brokers::client::PRODUCE;
 use crate::brokers::fetched::{FETCH, next_batch};
 use crate::brokers::nemesis::FIRST_WALL;
+use crate::brokers::requests;
 use crate::brokers::setting::TOPIC;
-use crate::brokers::transient_topics::PRODUCE;
+use crate::brokers::topics::code_of;
 
 /// The requests that a producer has in flight on a connection.
 const IN_FLIGHT: usize = 5;
@@ -32,19 +31,12 @@ impl Cluster {
         let (shape, leaders) = (self.shape, self.leaders());
         let mut shares = BTreeMap::<_, Vec<_>>::new();
         for round in rounds {
-            let mut batch = BatchBuilder::new();
             let value = vec![b' '; shape.record_len];
-            let appended = batch.append(Some(b"key"), Some(&value), [], timestamp(round));
-            appended.expect("one record fits in a batch");
-            let batch = batch.build(&BatchSpec::default());
-            let batch = bytes::Bytes::from(batch.expect("the batch has a record"));
+            let batch = requests::batch(Some(b"key"), Some(&value), timestamp(round));
             for (partition, leader) in leaders.iter().enumerate() {
                 let client = (round * shape.partitions + partition) % shape.clients;
                 let share = shares.entry((*leader, client)).or_default();
-                share.push(PartitionProduceData {
-                    index: partition as i32,
-                    records: Some(batch.clone()),
-                });
+                share.push((partition as i32, batch.clone()));
             }
         }
         // Batches of one partition would share their writes, which makes few partitions cheaper.
@@ -72,22 +64,9 @@ impl Cluster {
     /// Checks that all partitions of a standalone broker have `offset` for the time of `round`, or
     /// as their end.
     pub(super) fn expect_offsets(&self, round: Option<usize>, offset: usize) {
-        let lookup = |partition_index| ListOffsetsPartition {
-            partition_index,
-            current_leader_epoch: -1,
-            timestamp: round.map_or(-1, |it| timestamp(it).0),
-        };
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![ListOffsetsTopic {
-                name: TOPIC.to_owned(),
-                partitions: (0..self.shape.partitions as i32).map(lookup).collect(),
-            }],
-            ..ListOffsetsRequest::default()
-        };
-        let Response::ListOffsets(response) = self.call(LIST_OFFSETS, request) else {
-            panic!("expected a ListOffsets response");
-        };
+        let time = round.map_or(-1, |it| timestamp(it).0);
+        let request = requests::list_offsets(TOPIC, 0..self.shape.partitions as i32, -1, time);
+        let response = self.call(LIST_OFFSETS, request);
         for found in &response.topics[0].partitions {
             assert_eq!(found.offset, offset as i64, "{found:?}");
         }
@@ -98,25 +77,19 @@ fn timestamp(round: usize) -> Timestamp {
     Timestamp(FIRST_WALL.as_millis() as i64 - 100_000 + round as i64)
 }
 
-async fn produce(leader: SocketAddr, batches: Vec<PartitionProduceData>, in_flight: usize) {
+async fn produce(leader: SocketAddr, batches: Vec<(i32, Bytes)>, in_flight: usize) {
     let mut link = connect(leader).await;
     for step in 0..batches.len() + in_flight {
         if step >= in_flight {
-            let response = link.receive(ApiKey::Produce, PRODUCE, LIMIT).await;
+            let response = link.receive::<ProduceRequest>(PRODUCE, LIMIT).await;
             assert_eq!(response.as_ref().map(code_of), Ok(ErrorCode::None));
         }
-        if let Some(batch) = batches.get(step) {
-            let request = Request::from(ProduceRequest {
-                acks: -1,
+        if let Some((partition, batch)) = batches.get(step) {
+            let request = ProduceRequest {
                 timeout_ms: 30_000,
-                topic_data: vec![TopicProduceData {
-                    name: TOPIC.to_owned(),
-                    partition_data: vec![batch.clone()],
-                    ..TopicProduceData::default()
-                }],
-                ..ProduceRequest::default()
-            });
-            let sent = link.send(PRODUCE, &request).await;
+                ..requests::produce(TOPIC, [*partition], batch.clone())
+            };
+            let sent = link.send(PRODUCE, &request.into()).await;
             sent.expect("the broker reads");
         }
     }
@@ -131,31 +104,16 @@ async fn consume(broker: SocketAddr, mut positions: BTreeMap<i32, u64>, end: u64
         if session_id == 0 {
             (changed, session_epoch) = (positions.keys().copied().collect(), 0);
         }
-        let wanted = |partition| FetchPartition {
-            partition,
-            fetch_offset: positions[&partition].cast_signed(),
-            partition_max_bytes: FETCH_BYTES,
-            ..FetchPartition::default()
-        };
+        let named = std::mem::take(&mut changed).into_iter();
+        let offsets = named.map(|it| (it, positions[&it].cast_signed()));
         let request = FetchRequest {
             session_id,
             session_epoch,
             max_wait_ms: 500,
-            min_bytes: 1,
             max_bytes: FETCH_BYTES,
-            topics: vec![FetchTopic {
-                topic: TOPIC.to_owned(),
-                partitions: std::mem::take(&mut changed)
-                    .into_iter()
-                    .map(wanted)
-                    .collect(),
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
+            ..requests::fetch(TOPIC, offsets, FETCH_BYTES)
         };
-        let Response::Fetch(response) = call(&mut link, FETCH, request).await else {
-            panic!("expected a Fetch response");
-        };
+        let response = call(&mut link, FETCH, request).await;
         assert_eq!(response.error_code, 0);
         (session_id, session_epoch) = (response.session_id, session_epoch + 1);
         for data in response.responses.into_iter().flat_map(|it| it.partitions) {

@@ -5,24 +5,22 @@ use std::ops::Range;
 use std::time::Duration;
 
 use millrace_kafka::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, EndTxnRequest,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-    InitProducerIdRequest, PartitionData, PartitionProduceData, ProduceRequest, Request, Response,
-    TopicProduceData,
+    Call as _, EndTxnRequest, FetchRequest, InitProducerIdRequest, PartitionData, ProduceRequest,
+    Request, Response,
 };
 use millrace_model::{
-    BatchBuilder, BatchSpec, BrokerId, ErrorCode, Header, ProducerEpoch, ProducerId, ProducerStamp,
+    BatchBuilder, BatchSpec, BrokerId, ErrorCode, ProducerEpoch, ProducerId, ProducerStamp,
     Sequence, Timestamp, TransactionResult,
 };
 use millrace_wire::ClusterAsk;
 
 use super::{Script, TOPIC_SETTINGS};
-use crate::brokers::client::{CoordinatorType, Link};
+use crate::brokers::client::{CoordinatorType, Link, RESPONSE_TIMEOUT};
 use crate::brokers::coordinator::Coordinator;
 use crate::brokers::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
 use crate::brokers::ledger::RecordId;
 use crate::brokers::nemesis::FIRST_WALL;
+use crate::brokers::requests::{self, Resource};
 use crate::brokers::setting::TOPIC;
 
 const CREATE_TOPICS: i16 = 5;
@@ -30,9 +28,6 @@ const ALTER_CONFIGS: i16 = 1;
 const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
 const END_TXN: i16 = 5;
-
-/// The resource type of a topic's settings.
-const TOPIC_RESOURCE: i8 = 2;
 
 /// An open transaction.
 #[derive(Clone, Copy, Debug)]
@@ -47,30 +42,14 @@ impl Script {
         let request = request.into();
         self.retry("a broker responds", async move |client| {
             let mut link = Link::connect(client.brokers[broker as usize - 1], &client.name).await?;
-            link.call(version, request.clone()).await
+            link.exchange(version, &request, RESPONSE_TIMEOUT).await
         })
     }
 
     /// Changes settings of the topic.
     pub fn configure(&self, settings: &[(&str, &str)]) {
-        let config = |(name, value): &(&str, &str)| IncrementalAlterableConfig {
-            name: (*name).to_owned(),
-            config_operation: 0,
-            value: Some((*value).to_owned()),
-        };
-        let resources = vec![IncrementalAlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: TOPIC.to_owned(),
-            configs: settings.iter().map(config).collect(),
-        }];
-        match self.call(
-            1,
-            ALTER_CONFIGS,
-            IncrementalAlterConfigsRequest {
-                resources,
-                validate_only: false,
-            },
-        ) {
+        let request = requests::alter_configs(Resource::Topic, TOPIC, settings);
+        match self.call(1, ALTER_CONFIGS, request) {
             Response::IncrementalAlterConfigs(it) if it.responses[0].error_code == 0 => {}
             other => panic!("the settings were rejected: {other:?}"),
         }
@@ -79,16 +58,7 @@ impl Script {
     /// Asks a broker to delete the records below `offset`.
     #[must_use]
     pub fn delete_records(&self, broker: u32, offset: u64) -> ErrorCode {
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: TOPIC.into(),
-                partitions: vec![DeleteRecordsPartition {
-                    partition_index: 0,
-                    offset: offset.cast_signed(),
-                }],
-            }],
-            timeout_ms: 2_000,
-        };
+        let request = requests::delete_records(TOPIC, 0, offset.cast_signed());
         let Response::DeleteRecords(response) = self.call(broker, 2, request) else {
             panic!("expected a DeleteRecords response");
         };
@@ -177,8 +147,8 @@ impl Script {
             max_bytes,
             wait: Duration::from_millis(100),
         };
-        partition_of(self.call(broker, FETCH, params.request()))
-            .expect("the response lists the partition")
+        let response = self.call(broker, FETCH, params.request());
+        partition_of(FetchRequest::response(response)).expect("the response lists the partition")
     }
 
     /// Returns the committed values that a broker serves at these offsets.
@@ -257,29 +227,8 @@ impl Script {
         let mut settings = BTreeMap::from(TOPIC_SETTINGS);
         settings.extend([("segment.ms", "400"), ("min.insync.replicas", "1")]);
         settings.extend(overrides.iter().copied());
-        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-        };
-        let topics = vec![CreatableTopic {
-            name: TOPIC.to_owned(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![CreatableReplicaAssignment {
-                partition_index: 0,
-                broker_ids: replicas.iter().map(|it| it.cast_signed()).collect(),
-            }],
-            configs: settings.into_iter().map(config).collect(),
-        }];
-        match self.call(
-            1,
-            CREATE_TOPICS,
-            CreateTopicsRequest {
-                topics,
-                timeout_ms: 5_000,
-                validate_only: false,
-            },
-        ) {
+        let request = requests::create_topic_on(TOPIC, 1, replicas, &Vec::from_iter(settings));
+        match self.call(1, CREATE_TOPICS, request) {
             Response::CreateTopics(it) if it.topics[0].error_code == 0 => {}
             other => panic!("the topic was rejected: {other:?}"),
         }
@@ -298,22 +247,14 @@ impl Script {
         let mut builder = BatchBuilder::new();
         let now = self.now();
         for number in values {
-            let (value, headers): (_, [Header<'_>; 0]) = (
-                RecordId {
-                    producer: 0,
-                    number,
-                }
-                .text(),
-                [],
-            );
-            builder
-                .append(
-                    self.has_keys.then_some(value.as_bytes()),
-                    Some(value.as_bytes()),
-                    headers,
-                    now,
-                )
-                .expect("the records fit in a batch");
+            let id = RecordId {
+                producer: 0,
+                number,
+            };
+            let value = id.text();
+            let key = self.has_keys.then_some(value.as_bytes());
+            let added = builder.append(key, Some(value.as_bytes()), [], now);
+            added.expect("the records fit in a batch");
         }
         builder.set_in_transaction(transaction.is_some());
         let batch = builder.build(&BatchSpec {
@@ -331,22 +272,13 @@ impl Script {
 
     /// Writes an encoded batch with `acks=all` and returns its offset.
     pub fn send(&self, batch: Vec<u8>, transaction: Option<&str>) -> u64 {
-        let records = Some(batch.into());
         let request = ProduceRequest {
             transactional_id: transaction.map(str::to_owned),
-            acks: -1,
-            timeout_ms: 2_000,
-            topic_data: vec![TopicProduceData {
-                name: TOPIC.to_owned(),
-                partition_data: vec![PartitionProduceData { index: 0, records }],
-                ..TopicProduceData::default()
-            }],
+            ..requests::produce(TOPIC, [0], batch.into())
         };
         self.retry("a batch is acknowledged", async move |client| {
             let (mut link, _) = client.leader(TOPIC, 0).await?;
-            let Response::Produce(response) = link.call(PRODUCE, request.clone()).await? else {
-                panic!("expected a Produce response");
-            };
+            let response = link.call(PRODUCE, request.clone()).await?;
             let result = &response.responses[0].partition_responses[0];
             let code = ErrorCode::from_i16(result.error_code);
             assert!(code == ErrorCode::None || code.is_retriable(), "{result:?}");

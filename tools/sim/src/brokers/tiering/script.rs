@@ -1,6 +1,5 @@
 //! A cluster for scripted tests of tiered storage.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,13 +12,12 @@ use millrace_tier::memory::MemoryBucket;
 use millrace_wire::{Request, Response};
 
 use super::{RemoteTier, broker_settings};
-use crate::brokers::client::{Client, pause};
+use crate::brokers::client::{Client, retry};
 use crate::brokers::machine::{End, Machine};
-use crate::brokers::metadata_checker::MetadataChecker;
+use crate::brokers::scripted::CLIENT;
 use crate::brokers::setting::TOPIC;
 
 const BROKERS: u32 = 4;
-const CLIENT: ProcessId = ProcessId(100);
 
 /// The virtual time after which a wait fails.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -154,12 +152,7 @@ impl Script {
         let script = Self {
             world,
             remote: RemoteTier::attach(&machines, seed),
-            client: Client {
-                brokers: machines.iter().map(|it| it.kafka()).collect(),
-                known: Rc::new(Cell::new(1)),
-                name: "script".to_owned(),
-                metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
-            },
+            client: Client::new("script", &machines, 1),
             machines,
             has_keys: settings.contains(&("cleanup.policy", "compact")),
             seed,
@@ -338,14 +331,11 @@ impl Script {
         attempt: impl AsyncFn(&Client) -> Option<T> + 'static,
     ) -> T {
         let client = self.client.clone();
-        let outcome = self.world.start(CLIENT, ShardId(0), async move {
-            loop {
-                match attempt(&client).await {
-                    Some(value) => return value,
-                    None => pause().await,
-                }
-            }
-        });
+        let outcome = self.world.start(
+            CLIENT,
+            ShardId(0),
+            retry(async move || attempt(&client).await),
+        );
         self.until(what, || outcome.is_there());
         outcome.take().expect("the client has finished")
     }
