@@ -41,8 +41,6 @@ macro_rules! places {
                     $(Self::$variant(fault) => $place::plant(Some(fault)),)+
                 }
             }
-
-
         }
     };
 }
