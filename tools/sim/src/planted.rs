@@ -41,13 +41,6 @@ macro_rules! places {
                     $(Self::$variant(fault) => $place::plant(Some(fault)),)+
                 }
             }
-
-            /// Removes the fault from the current thread.
-            pub fn take_away(self) {
-                match self {
-                    $(Self::$variant(_) => $place::plant(None),)+
-                }
-            }
         }
     };
 }

@@ -3,14 +3,13 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::BrokerId;
 use millrace_runtime::simulated::{Outcome, ProcessId, ShardId, World};
 
-use super::client::{Client, pause};
+use super::client::Client;
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::{Consumer, Position};
@@ -29,12 +28,13 @@ use super::queues;
 use super::replicas;
 use super::setting::{ClientContext, TOPIC};
 use super::tiering::{self, RemoteTier};
+use super::topics::create;
 use super::transactions::FIRST_PRODUCER;
 use super::transactor::{Flow, Transactor};
 use super::transient_topics;
 use super::watcher::Watcher;
 use crate::Failure;
-use crate::runner::message;
+use crate::runner::caught;
 use crate::trace::{Violation, ensure};
 
 /// The timeout for the cluster to start and create its topic.
@@ -118,18 +118,7 @@ pub struct Summary {
 /// # Errors
 /// [`Failure`] with the first violation, or the message of a panic.
 pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
-    let ran = catch_unwind(AssertUnwindSafe(|| History::run(load, seed)));
-    let violation = match ran {
-        Ok(Ok(summary)) => return Ok(summary),
-        Ok(Err(violation)) => violation.0,
-        Err(panic) => format!("panic: {}", message(panic.as_ref())),
-    };
-    let lines = Vec::new();
-    Err(Box::new(Failure {
-        seed,
-        violation,
-        lines,
-    }))
+    caught(seed, &Rc::default(), |seed, _| History::run(load, seed))
 }
 
 /// A handle to a consumer of one partition.
@@ -692,18 +681,9 @@ impl History {
             settings.extend(tiering::TOPIC_SETTINGS);
         }
         let created = self.client(async move {
-            while !transient_topics::create(&client, TOPIC, PARTITIONS, 3, &settings).await {
-                pause().await;
-            }
+            create(&client, TOPIC, PARTITIONS, 3, &settings).await;
         });
         let end = self.world.age() + SETUP;
-        while !created.is_there() {
-            ensure!(
-                self.world.age() < end,
-                "the cluster has no topic after {SETUP:?}"
-            );
-            self.pass(LOOK)?;
-        }
-        Ok(())
+        self.wait_for(&created, end, "the cluster has no topic")
     }
 }
