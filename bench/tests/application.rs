@@ -9,6 +9,7 @@ use millrace_bench::report::Report;
 use millrace_client::{Client, ConnectOptions, LogId, PartitionId, Trust};
 use millrace_engine::config::Layers;
 use millrace_engine::{Broker, RunningBroker};
+use millrace_testkit::process::{BrokerProcess, Launcher};
 use tempfile::{NamedTempFile, TempDir};
 
 struct Cluster {
@@ -179,31 +180,11 @@ fn a_sweep_writes_its_chart_and_an_interval_log() {
     assert!(tags.eq(["ack", "e2e"]));
 }
 
-struct Worker {
-    process: Child,
-    address: String,
-}
-
-impl Worker {
-    fn start(secret: &NamedTempFile) -> Self {
-        let mut process = spawn(&format!("worker --secret-file {}", secret.path().display()));
-        let ready = BufReader::new(process.stdout.take().unwrap())
-            .lines()
-            .next()
-            .unwrap()
-            .unwrap();
-        Self {
-            process,
-            address: ready.strip_prefix("ready worker=").unwrap().to_owned(),
-        }
-    }
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+fn start_worker(secret: &NamedTempFile) -> BrokerProcess {
+    Launcher::new(env!("CARGO_BIN_EXE_millrace-bench"))
+        .args(["worker", "--secret-file"])
+        .arg(secret.path())
+        .start()
 }
 
 #[test]
@@ -214,12 +195,12 @@ fn workers_need_the_secret_add_up_and_are_reported_when_they_die() {
         file.write_all(&[byte; 16]).unwrap();
         file
     });
-    let (first, second) = (Worker::start(&secret), Worker::start(&secret));
+    let (first, second) = (start_worker(&secret), start_worker(&secret));
     let load = format!(
         "{} --workers {},{} --partitions 4 --producers 2 --keys uniform --rate 200 --warm-up 0s --secret-file",
         cluster.kafka(),
-        first.address,
-        second.address
+        first.address("worker"),
+        second.address("worker")
     );
     let refused = spawn(&format!("produce {load} {}", other.path().display()))
         .wait_with_output()
@@ -247,7 +228,10 @@ fn workers_need_the_secret_add_up_and_are_reported_when_they_die() {
             .unwrap()
             .contains("records/s produced")
     );
-    let caveat = format!("INCOMPLETE: the figures exclude worker {}", second.address);
+    let caveat = format!(
+        "INCOMPLETE: the figures exclude worker {}",
+        second.address("worker")
+    );
     drop(second);
     let partial = report(run);
     assert!(

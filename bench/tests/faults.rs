@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
+
+use millrace_testkit::process::{BrokerProcess, Launcher};
 
 const BENCH: &str = env!("CARGO_BIN_EXE_millrace-bench");
 
@@ -27,32 +29,12 @@ fn run(line: &str) -> (Option<i32>, String, String) {
     outcome_of(&bench(line).output().unwrap())
 }
 
-/// A sink in a separate process, which can be killed.
-struct SinkProcess {
-    child: Child,
-    address: String,
-}
-
-impl SinkProcess {
-    fn start(more: &str) -> Self {
-        let mut sink = bench(&format!("sink {more}"));
-        let mut child = sink.stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = String::new();
-        let mut out = BufReader::new(child.stdout.take().unwrap());
-        out.read_line(&mut ready).unwrap();
-        let address = ready.trim().strip_prefix("ready kafka=").unwrap();
-        Self {
-            child,
-            address: address.to_owned(),
-        }
-    }
-}
-
-impl Drop for SinkProcess {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Starts a sink in a separate process, which can be killed.
+fn start_sink(options: &str) -> BrokerProcess {
+    Launcher::new(BENCH)
+        .arg("sink")
+        .args(options.split_whitespace())
+        .start()
 }
 
 #[test]
@@ -91,8 +73,8 @@ fn a_target_that_is_not_there_is_named() {
 
 #[test]
 fn a_broker_that_dies_is_reported_with_what_it_took() {
-    let mut sink = SinkProcess::start("--delay 20ms");
-    let address = &sink.address;
+    let mut sink = start_sink("--delay 20ms");
+    let address = sink.kafka();
     let line = format!(
         "produce --kafka {address} --rate 200 --in-flight 2 --duration 30s --warm-up 100ms --progress 100ms"
     );
@@ -102,7 +84,7 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
     let progress = BufReader::new(load.stderr.as_mut().unwrap()).lines();
     let has_acks = |line: String| line.contains("produced") && !line.contains(" 0 records/s");
     assert!(progress.map_while(Result::ok).any(has_acks));
-    sink.child.kill().unwrap();
+    sink.kill();
     let (code, report, complaint) = outcome_of(&load.wait_with_output().unwrap());
     assert_eq!(code, Some(1), "{report}{complaint}");
     for part in [
@@ -117,8 +99,8 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
 
 #[test]
 fn a_report_that_cannot_be_written_is_printed_all_the_same() {
-    let sink = SinkProcess::start("");
-    let address = &sink.address;
+    let sink = start_sink("");
+    let address = sink.kafka();
     let (code, report, complaint) = run(&format!(
         "produce --kafka {address} --duration 200ms --warm-up 0s --hgrm /dev/full --html /dev/full"
     ));
@@ -130,8 +112,8 @@ fn a_report_that_cannot_be_written_is_printed_all_the_same() {
 
 #[test]
 fn an_unreachable_rate_is_reported_with_the_achieved_rate() {
-    let sink = SinkProcess::start("--delay 20ms");
-    let address = &sink.address;
+    let sink = start_sink("--delay 20ms");
+    let address = sink.kafka();
     let (code, report, _) = run(&format!(
         "produce --kafka {address} --duration 300ms --warm-up 0s --rate 4000 --in-flight 1"
     ));
@@ -148,8 +130,8 @@ fn an_unreachable_rate_is_reported_with_the_achieved_rate() {
 
 #[test]
 fn a_ramp_reports_each_step_and_fails_where_none_keeps_the_bound() {
-    let sink = SinkProcess::start("--delay 20ms");
-    let address = &sink.address;
+    let sink = start_sink("--delay 20ms");
+    let address = sink.kafka();
     let line = format!("produce --kafka {address} --duration 100ms --warm-up 0s --rate 2");
     let (code, report, _) = run(&format!("{line} --ramp p50=1ms"));
     assert_eq!(code, Some(1));

@@ -5,6 +5,7 @@ use crate::support;
 use millrace_net::bind_tcp;
 use millrace_net::http::{HttpLimits, HttpRequest, Reply, StatusCode, serve};
 use millrace_runtime::{Class, Running, sleep, spawn};
+use millrace_testkit::poll::eventually_within;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
@@ -266,9 +267,9 @@ fn a_client_that_does_not_read_is_cut() {
     let request = "GET /long HTTP/1.1\r\nhost: a\r\n\r\n".repeat(4);
     stream.write_all(request.as_bytes()).unwrap();
     // The slot is freed for the next client, although this one still does not read.
-    support::until(|| {
+    eventually_within(support::TIMEOUT, "a free slot", || {
         let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        answer.contains("200 OK").then_some(())
+        answer.contains("200 OK")
     });
 }
 
@@ -291,8 +292,8 @@ fn only_probes_are_served_over_the_connection_limit() {
     let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
     drop(held);
-    support::until(|| {
+    eventually_within(support::TIMEOUT, "a free slot", || {
         let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        answer.contains("200 OK").then_some(())
+        answer.contains("200 OK")
     });
 }

@@ -4,6 +4,7 @@ use crate::support;
 
 use millrace_net::tls::SERVER_NAME;
 use millrace_net::{ConnectionLimits, TransportLimits};
+use millrace_testkit::poll::eventually_within;
 use quinn::ConnectionError;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -107,7 +108,7 @@ fn half_open_connections_end() {
     let initial = record_initial(broker.trust());
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     socket.send_to(&initial, broker.addr()).unwrap();
-    let counts = support::until(|| {
+    let counts = eventually_within(support::TIMEOUT, "the handshake timeout", || {
         let counts = broker.counts(0);
         (counts.timed_out == 1 && counts.connections == 0).then_some(counts)
     });
@@ -133,7 +134,9 @@ fn idle_connections_end() {
         connection.closed().await
     });
     assert_eq!(error, ConnectionError::TimedOut);
-    support::until(|| (broker.counts(0).connections == 0).then_some(()));
+    eventually_within(support::TIMEOUT, "no connections", || {
+        broker.counts(0).connections == 0
+    });
 }
 
 /// Records the first datagram of a client that sends nothing else.

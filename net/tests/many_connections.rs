@@ -5,6 +5,7 @@
 mod support;
 
 use millrace_net::tls::SERVER_NAME;
+use millrace_testkit::poll::eventually_within;
 use support::{Broker, ClientExecutor};
 
 const SHARDS: u8 = 2;
@@ -49,6 +50,8 @@ fn a_thousand_connections_are_served() {
             broker.counts(shard).accepted,
             CONNECTIONS / u64::from(SHARDS)
         );
-        support::until(|| (broker.counts(shard).connections == 0).then_some(()));
+        eventually_within(support::TIMEOUT, "no connections", || {
+            broker.counts(shard).connections == 0
+        });
     }
 }

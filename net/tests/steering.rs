@@ -6,6 +6,7 @@ use crate::support;
 use futures_lite::StreamExt;
 use millrace_net::SocketOptions;
 use millrace_net::tls::SERVER_NAME;
+use millrace_testkit::poll::eventually_within;
 use support::{Broker, BrokerOptions, ClientExecutor, Counts};
 
 const SHARDS: u8 = 3;
@@ -82,5 +83,7 @@ fn forwarding_carries_what_the_kernel_does_not_place() {
         let shards = 0..usize::from(SHARDS);
         shards.map(|shard| count(broker.counts(shard))).sum::<u64>()
     };
-    support::until(|| (sum(|it| it.forwarded_out) == sum(|it| it.forwarded_in)).then_some(()));
+    eventually_within(support::TIMEOUT, "all forwarded packets", || {
+        sum(|it| it.forwarded_out) == sum(|it| it.forwarded_in)
+    });
 }

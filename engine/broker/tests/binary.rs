@@ -3,10 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::io::{Read as _, Write as _};
+use std::net::{TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, ChildStderr, ChildStdout, Command, Output, Stdio};
 
 use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequest,
@@ -14,137 +13,43 @@ use millrace_kafka::{
 };
 use millrace_model::ErrorCode;
 use millrace_testkit::client::Kafka;
-
-/// A broker process, which is killed on drop.
-struct Broker {
-    child: Child,
-    stdout: BufReader<ChildStdout>,
-    stderr: BufReader<ChildStderr>,
-    ready: String,
-}
-
-impl Broker {
-    fn start(data_dir: &Path) -> Self {
-        Self::run(millrace(data_dir).arg("serve"))
-    }
-
-    fn run(command: &mut Command) -> Self {
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
-        let stderr = BufReader::new(child.stderr.take().unwrap());
-        let mut ready = String::new();
-        stdout.read_line(&mut ready).unwrap();
-        Self {
-            child,
-            stdout,
-            stderr,
-            ready,
-        }
-    }
-
-    /// Returns a listener's address from the `ready` line.
-    fn address(&self, listener: &str) -> Option<SocketAddr> {
-        let mut words = self
-            .ready
-            .strip_prefix("ready ")
-            .unwrap()
-            .split_whitespace();
-        let address = words.find_map(|word| word.strip_prefix(listener)?.strip_prefix('='));
-        address.map(|address| address.parse().unwrap())
-    }
-
-    /// Returns the next log line that contains `part`.
-    fn logged(&mut self, part: &str) -> String {
-        let mut line = String::new();
-        while !line.contains(part) {
-            line.clear();
-            let length = self.stderr.read_line(&mut line).unwrap();
-            assert!(length > 0, "the log ends without `{part}`");
-        }
-        line
-    }
-
-    fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .args(["-s", name, &self.child.id().to_string()])
-            .status();
-        assert!(status.unwrap().success());
-    }
-
-    /// The exit code, the rest of standard output, and standard error.
-    fn wait(mut self) -> (Option<i32>, String, String) {
-        let (mut out, mut err) = (String::new(), String::new());
-        self.stderr.read_to_string(&mut err).unwrap();
-        self.stdout.read_to_string(&mut out).unwrap();
-        (self.child.wait().unwrap().code(), out, err)
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // The process has already exited if the test waited for it.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+use millrace_testkit::process::{BrokerProcess, Launcher};
 
 /// The binary with this data directory, free ports, one shard, and no other settings.
-fn millrace(data_dir: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("MILLRACE_") || text.starts_with("KAFKA_") || name == "RUST_LOG" {
-            command.env_remove(name);
-        }
-    }
-    command
-        .arg("--data-dir")
-        .arg(data_dir)
-        .args(["--cores", "1"]);
-    for listener in ["--quic", "--kafka", "--http"] {
-        command.args([listener, "127.0.0.1:0"]);
-    }
-    command
+fn millrace(data_dir: &Path) -> Launcher {
+    Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .data_dir(data_dir)
+        .args(["--cores", "1"])
+        .ephemeral_ports()
 }
 
-fn output(command: &mut Command) -> (Option<i32>, String, String) {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (status.code(), text(stdout), text(stderr))
+fn serve(data_dir: &Path) -> BrokerProcess {
+    millrace(data_dir).arg("serve").start()
+}
+
+/// Returns the exit code, standard output and standard error.
+fn output(launcher: Launcher) -> (Option<i32>, String, String) {
+    let mut process = launcher.spawn();
+    (process.wait().code(), process.stdout(), process.log())
 }
 
 #[test]
 fn the_broker_prints_ready_once_and_stops_cleanly_on_either_signal() {
     let dir = tempfile::tempdir().unwrap();
-    for (round, signal) in ["TERM", "INT"].into_iter().enumerate() {
-        let broker = Broker::start(dir.path());
-        assert!(
-            broker
-                .address("quic")
-                .is_some_and(|address| address.port() != 0)
-        );
-        let kafka = broker.address("kafka").unwrap();
+    for (round, signal) in [libc::SIGTERM, libc::SIGINT].into_iter().enumerate() {
+        let mut broker = serve(dir.path());
+        assert_ne!(broker.quic().port(), 0);
+        let kafka = broker.kafka();
         TcpStream::connect(kafka).unwrap();
-        let mut http = TcpStream::connect(broker.address("http").unwrap()).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-            .unwrap();
-        let mut response = String::new();
-        http.read_to_string(&mut response).unwrap();
+        let response = broker.metrics();
         assert!(
             response.contains("millrace_produced_bytes_total{shard=\"0\"} 0"),
             "{response}"
         );
         broker.signal(signal);
-        let (code, rest, err) = broker.wait();
-        assert_eq!((code, rest.as_str()), (Some(0), ""), "{err}");
+        assert_eq!(broker.wait().code(), Some(0));
+        let (out, err) = (broker.stdout(), broker.log());
+        assert_eq!(out.split_once('\n').unwrap().1, "");
         assert!(err.contains(&format!("kcat -b {kafka}")), "{err}");
         assert!(err.contains("topic create hello"), "{err}");
         let last = ["last_shutdown=None", "last_shutdown=Clean"][round];
@@ -155,31 +60,24 @@ fn the_broker_prints_ready_once_and_stops_cleanly_on_either_signal() {
 #[test]
 fn after_a_kill_the_next_start_knows() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Broker::start(dir.path());
-    broker.signal("KILL");
-    assert_eq!(broker.wait().0, None);
-    let broker = Broker::start(dir.path());
-    broker.signal("TERM");
-    let (code, _, err) = broker.wait();
-    assert_eq!(code, Some(0), "{err}");
+    serve(dir.path()).kill();
+    let mut broker = serve(dir.path());
+    assert_eq!(broker.terminate().code(), Some(0));
+    let err = broker.log();
     assert!(err.contains("epoch=2 last_shutdown=Unclean"), "{err}");
 }
 
 #[test]
 fn a_second_broker_on_the_same_directory_reports_the_lock_holder() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Broker::start(dir.path());
-    let (code, out, err) = output(&mut millrace(dir.path()));
+    let mut broker = serve(dir.path());
+    let (code, out, err) = output(millrace(dir.path()));
     assert_eq!((code, out.as_str()), (Some(3), ""));
-    assert!(
-        err.contains(&format!("(process {})", broker.child.id())),
-        "{err}"
-    );
+    assert!(err.contains(&format!("(process {})", broker.id())), "{err}");
     let (code, out, _) = output(millrace(dir.path()).arg("check"));
     assert_eq!(code, Some(3));
     assert!(out.contains("in use by another broker"), "{out}");
-    broker.signal("TERM");
-    assert_eq!(broker.wait().0, Some(0), "it goes on undisturbed");
+    assert_eq!(broker.terminate().code(), Some(0), "it goes on undisturbed");
 }
 
 #[test]
@@ -187,12 +85,10 @@ fn a_port_in_use_is_named_before_anything_is_made() {
     let dir = tempfile::tempdir().unwrap();
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-    command
-        .arg("--data-dir")
-        .arg(dir.path())
+    let command = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .data_dir(dir.path())
         .args(["--http", "none", "--kafka", "none", "--quic", &address]);
-    let (code, out, err) = output(&mut command);
+    let (code, out, err) = output(command);
     assert_eq!((code, out.as_str()), (Some(3), ""));
     assert!(
         err.contains(&format!("cannot listen on {address}/udp for quic")),
@@ -259,15 +155,18 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
     };
     save_pair("key.pem");
     configure("");
-    let mut broker = Broker::run(millrace(&path("data")).arg("-c").arg(path("millrace.toml")));
+    let mut broker = millrace(&path("data"))
+        .arg("-c")
+        .arg(path("millrace.toml"))
+        .start();
     configure(
         "log.level = \"debug\"\nnum.partitions = 3\nmessage.max.bytes = 5000\nshard.cache.bytes = 1048576\n",
     );
     save_pair("key.pem");
-    broker.signal("HUP");
-    broker.logged("the certificates were reloaded");
-    let taken = broker.logged("reloaded; changed settings");
-    let left = broker.logged("only after a restart");
+    broker.signal(libc::SIGHUP);
+    broker.wait_for_log("the certificates were reloaded");
+    let taken = broker.wait_for_log("reloaded; changed settings");
+    let left = broker.wait_for_log("only after a restart");
     for name in ["log.level", "num.partitions", "message.max.bytes"] {
         assert!(
             taken.contains(name) && !left.contains(name),
@@ -275,30 +174,29 @@ fn sighup_reads_again_what_can_change_and_names_the_rest() {
         );
     }
     assert!(left.ends_with(": shard.cache.bytes\n"), "{left}");
-    let mut kafka = Kafka::connect(broker.address("kafka").unwrap());
+    let mut kafka = Kafka::connect(broker.kafka());
     assert_eq!(kafka.topic("made-after-that").partitions.len(), 3);
     let topic = configs(&mut kafka, 2, "made-after-that");
     assert_eq!(topic["max.message.bytes"], "5000");
 
     save_pair("key-of-another.pem");
-    broker.signal("HUP");
-    let refused = broker.logged("the old one remains in use");
+    broker.signal(libc::SIGHUP);
+    let refused = broker.wait_for_log("the old one remains in use");
     assert!(
         refused.contains("ERROR") && refused.contains("is not the key of"),
         "{refused}"
     );
 
     std::fs::write(path("millrace.toml"), "\n").unwrap();
-    broker.signal("HUP");
-    broker.logged("file is empty; nothing was changed");
+    broker.signal(libc::SIGHUP);
+    broker.wait_for_log("file is empty; nothing was changed");
 
     std::fs::write(path("millrace.toml"), "num.partitions = many").unwrap();
-    broker.signal("HUP");
-    let refused = broker.logged("nothing was changed");
+    broker.signal(libc::SIGHUP);
+    let refused = broker.wait_for_log("nothing was changed");
     assert!(refused.contains("num.partitions = `many`"), "{refused}");
-    TcpStream::connect(broker.address("kafka").unwrap()).unwrap();
-    broker.signal("TERM");
-    assert_eq!(broker.wait().0, Some(0));
+    TcpStream::connect(broker.kafka()).unwrap();
+    assert_eq!(broker.terminate().code(), Some(0));
 }
 
 /// Describes the configuration of a resource. Type 2 is a topic, and type 8 a broker's loggers.
@@ -347,8 +245,8 @@ fn set_level(kafka: &mut Kafka, logger: &str, level: Option<&str>) -> ErrorCode 
 #[test]
 fn kafka_tools_change_log_levels_at_run_time() {
     let dir = tempfile::tempdir().unwrap();
-    let mut broker = Broker::run(millrace(dir.path()).args(["--log-level", "error"]));
-    let mut kafka = Kafka::connect(broker.address("kafka").unwrap());
+    let mut broker = millrace(dir.path()).args(["--log-level", "error"]).start();
+    let mut kafka = Kafka::connect(broker.kafka());
     let kafka = &mut kafka;
     let levels = configs(kafka, 8, "0");
     assert!(levels.len() > 10, "{levels:?}");
@@ -370,45 +268,43 @@ fn kafka_tools_change_log_levels_at_run_time() {
     assert_eq!(level_of("millrace_engine.reload"), "INFO");
     assert_eq!(level_of(inner), "DEBUG");
     // Reloading an unchanged level does not reset the override.
-    broker.signal("HUP");
-    broker.logged("no setting has changed");
+    broker.signal(libc::SIGHUP);
+    broker.wait_for_log("no setting has changed");
 
     assert_eq!(set_level(kafka, part, None), ErrorCode::None);
     assert_eq!(set_level(kafka, inner, None), ErrorCode::None);
     let levels = configs(kafka, 8, "0");
     assert!(levels.values().all(|level| level == "ERROR"), "{levels:?}");
-    broker.signal("TERM");
-    assert_eq!(broker.wait().0, Some(0));
+    assert_eq!(broker.terminate().code(), Some(0));
 }
 
 #[test]
 fn a_broker_whose_terminal_is_gone_serves_on() {
     let dir = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(dir.path());
-    let kafka = broker.address("kafka").unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
+    let command = millrace(dir.path()).configure(|it| it.stderr(writer));
+    let mut broker = command.arg("serve").start();
+    let kafka = broker.kafka();
     // The pipe has no reader, so every log write fails from now on.
-    let (reader, _) = std::io::pipe().unwrap();
-    broker.stderr = BufReader::new(ChildStderr::from(std::os::fd::OwnedFd::from(reader)));
+    drop(reader);
     for _ in 0..3 {
-        broker.signal("HUP");
+        broker.signal(libc::SIGHUP);
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     TcpStream::connect(kafka).unwrap();
-    broker.signal("TERM");
-    assert_eq!(broker.wait().0, Some(0));
+    assert_eq!(broker.terminate().code(), Some(0));
 }
 
 #[test]
 fn the_wildcard_address_is_served_and_reported_as_ipv4() {
     let dir = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-    command
+    let command = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
         .env("RUST_LOG", "other=debug")
         .args(["--cores", "1", "--http", "none", "--quic", "*:0"])
         .args(["--listeners", "PLAINTEXT://:0", "--data-dir"])
         .arg(dir.path());
-    let broker = Broker::run(&mut command);
-    let kafka = broker.address("kafka").unwrap();
+    let mut broker = command.start();
+    let kafka = broker.kafka();
     assert_eq!(kafka.ip().to_string(), "0.0.0.0");
     let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
     for host in ["127.0.0.1", "::1"].iter().take(1 + usize::from(has_ipv6)) {
@@ -427,8 +323,7 @@ fn the_wildcard_address_is_served_and_reported_as_ipv4() {
             "{host} in {text:?}"
         );
     }
-    broker.signal("TERM");
-    assert_eq!(broker.wait().0, Some(0));
+    assert_eq!(broker.terminate().code(), Some(0));
 }
 
 #[test]
@@ -453,12 +348,11 @@ fn the_config_command_also_prints_warnings() {
 #[test]
 fn kafka_variables_apply_and_all_their_errors_are_reported_at_once() {
     let dir = tempfile::tempdir().unwrap();
-    let mut command = millrace(dir.path());
-    command
+    let command = millrace(dir.path())
         .env("KAFKA_NUM_PARTITIONS", "5")
         .env("KAFKA_SSL_KEYSTORE_PASSWORD", "opensesame")
         .arg("config");
-    let (code, out, err) = output(&mut command);
+    let (code, out, err) = output(command);
     assert_eq!(code, Some(0), "{err}");
     assert!(
         out.contains("num.partitions = 5 # KAFKA_NUM_PARTITIONS"),
@@ -468,13 +362,12 @@ fn kafka_variables_apply_and_all_their_errors_are_reported_at_once() {
 
     let store = dir.path().join("truncated.jks");
     std::fs::write(&store, b"\xFE\xED\xFE\xED\0\0").unwrap();
-    let mut command = millrace(dir.path());
-    command
+    let command = millrace(dir.path())
         .env("KAFKA_LISTENERS", "SSL://127.0.0.1:0,INSIDE://127.0.0.1:0")
         .env("KAFKA_SSL_KEYSTORE_LOCATION", &store)
         .env("KAFKA_SSL_KEYSTORE_PASSWORD", "opensesame")
         .env("KAFKA_SSL_CLIENT_AUHT", "required");
-    let (code, out, err) = output(&mut command);
+    let (code, out, err) = output(command);
     assert_eq!((code, out.as_str()), (Some(2), ""));
     for part in [
         "3 errors",

@@ -9,14 +9,15 @@ mod share_delivery;
 #[path = "dev/delays.rs"]
 mod delays;
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Stdio;
 
 use millrace_model::ErrorCode;
 use millrace_testkit::client::{Kafka, PRODUCE, batch, only, produce_request, records};
 use millrace_testkit::group_client as groups;
+use millrace_testkit::process::{BrokerProcess, Launcher};
 use serde_json::{Value, json};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -24,37 +25,20 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// A `millrace dev` process, with its data under the test's directory if the host allows it.
 struct Dev {
-    child: Child,
-    stdout: BufReader<ChildStdout>,
+    process: BrokerProcess,
     line: Value,
-}
-
-fn command(temporary: &Path, options: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-    command.arg("dev").args(options).env("TMPDIR", temporary);
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::inherit());
-    command
 }
 
 impl Dev {
     fn start(options: &[&str]) -> Self {
-        Self::run(&mut command(&std::env::temp_dir(), options))
-    }
-
-    fn run(command: &mut Command) -> Self {
-        let mut child = command.spawn().unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut line = String::new();
-        stdout.read_line(&mut line).unwrap();
-        let line = serde_json::from_str(&line).unwrap();
-        Self {
-            child,
-            stdout,
-            line,
-        }
+        let mut process = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+            .arg("dev")
+            .args(options)
+            .env("TMPDIR", std::env::temp_dir())
+            .configure(|command| command.stdin(Stdio::piped()))
+            .spawn();
+        let line = serde_json::from_str(&process.wait_for_first_line()).unwrap();
+        Self { process, line }
     }
 
     fn address(&self, protocol: &str) -> SocketAddr {
@@ -74,23 +58,15 @@ impl Dev {
 
     /// Returns the directories that this process created.
     fn directories(&self) -> Vec<String> {
-        left_by(self.child.id())
+        left_by(self.process.id())
     }
 
     /// Closes standard input, and returns the exit code and remaining output.
     fn end(mut self) -> (Option<i32>, String) {
-        drop(self.child.stdin.take());
-        let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).unwrap();
-        (self.child.wait().unwrap().code(), rest)
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // The process has already exited if the test waited for it.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.close_stdin();
+        let code = self.process.wait().code();
+        let stdout = self.process.stdout();
+        (code, stdout.split_once('\n').unwrap().1.to_owned())
     }
 }
 
@@ -125,7 +101,7 @@ fn left_by(process: u32) -> Vec<String> {
 #[test]
 fn dev_mode_prints_its_addresses_exits_with_its_input_and_cleans_up() {
     let dev = Dev::start(&["--topic", "orders:3"]);
-    let process = dev.child.id();
+    let process = dev.process.id();
     assert_eq!(dev.line["pid"], process);
     assert_eq!(dev.line["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(dev.line["brokers"], Value::Null);
@@ -142,9 +118,8 @@ fn dev_mode_prints_its_addresses_exits_with_its_input_and_cleans_up() {
 #[test]
 fn files_of_a_killed_broker_are_removed_at_the_next_start() {
     let mut killed = Dev::start(&[]);
-    let process = killed.child.id();
-    killed.child.kill().unwrap();
-    killed.child.wait().unwrap();
+    let process = killed.process.id();
+    killed.process.kill();
     let next = Dev::start(&[]);
     assert_eq!(left_by(process), Vec::<String>::new());
     assert_eq!(next.directories().len(), 1, "a living one keeps its own");
@@ -153,12 +128,11 @@ fn files_of_a_killed_broker_are_removed_at_the_next_start() {
 #[test]
 fn a_signal_ends_it_too_and_with_keep_the_end_of_its_input_does_not() {
     let mut dev = Dev::start(&["--keep"]);
-    drop(dev.child.stdin.take());
+    dev.process.close_stdin();
     let (status, clock) = dev.call("GET", "/dev/clock", "");
     assert_eq!((status, &clock["ahead_ms"]), (200, &json!(0)));
-    let process = dev.child.id();
-    let killed = Command::new("kill").arg(process.to_string()).status();
-    assert!(killed.unwrap().success());
+    let process = dev.process.id();
+    dev.process.signal(libc::SIGTERM);
     assert_eq!(dev.end(), (Some(0), String::new()));
     assert_eq!(left_by(process), Vec::<String>::new());
 }
@@ -186,11 +160,10 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
         (&["--topics", "/no/such/file"], 2, "/no/such/file"),
         (&["--kafka", &taken], 3, &taken),
     ] {
-        let mut command = command(&std::env::temp_dir(), options);
-        let dev = Dev::run(command.stderr(Stdio::null()));
+        let dev = Dev::start(options);
         let error = dev.line["error"].as_str().unwrap_or_default().to_owned();
         assert!(error.contains(expected), "{options:?}: {error}");
-        let process = dev.child.id();
+        let process = dev.process.id();
         assert_eq!(dev.end(), (Some(code), String::new()), "{options:?}");
         assert_eq!(left_by(process), Vec::<String>::new(), "{options:?}");
     }
@@ -347,7 +320,7 @@ fn several_brokers_are_one_cluster_with_one_clock() {
     }
     let gone = kafka.fetch("orders", 0, 0);
     assert_eq!(gone.error_code, ErrorCode::OffsetOutOfRange as i16);
-    let process = dev.child.id();
+    let process = dev.process.id();
     assert_eq!(dev.end().0, Some(0));
     assert_eq!(left_by(process), Vec::<String>::new());
 }

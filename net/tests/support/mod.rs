@@ -349,16 +349,8 @@ pub fn chunks(total: usize, chunk: usize) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Retries `send` until it returns a value, and panics if it never does.
-pub fn until<T>(mut send: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..30_000 {
-        if let Some(answer) = send() {
-            return answer;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("the condition was never met");
-}
+/// The timeout of a wait for the endpoint's counters or for a free slot.
+pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Resident memory of this process in bytes.
 pub fn resident() -> u64 {

@@ -8,18 +8,15 @@ mod support;
 
 use std::ffi::OsString;
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use millctl::broker::{BrokerCommand, BrokerProcess};
 use millrace_client::{Client, ConnectOptions, ProducerRecord, TransactionalOptions, Trust};
+use millrace_testkit::poll::eventually;
+use millrace_testkit::ports::free_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-/// The test timeout, which allows for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The brokers by number, and their shared state.
 struct Growing {
@@ -55,7 +52,7 @@ impl Growing {
         self.commands.push(BrokerCommand {
             bin: support::broker_bin(),
             data_dir: home.join("data"),
-            quic: SocketAddr::from(([127, 0, 0, 1], 0)),
+            quic: free_address(),
             log_file: home.join("broker.log"),
             args: always.iter().chain(args).map(OsString::from).collect(),
         });
@@ -67,8 +64,7 @@ impl Growing {
             .enable_all()
             .build()
             .unwrap();
-        let (process, address) = runtime.block_on(self.commands[id].start()).unwrap();
-        self.commands[id].quic = address;
+        let (process, _) = runtime.block_on(self.commands[id].start()).unwrap();
         self.processes[id] = Some(process);
     }
 
@@ -152,7 +148,7 @@ impl Growing {
 
     fn ok(&self, broker: usize, args: &[&str], stdin: &[u8]) -> Vec<u8> {
         let done = self.millctl(broker, args, stdin);
-        done.unwrap_or_else(|error| panic!("{args:?}: {error}\n{}", self.logs()))
+        done.unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     fn json(&self, broker: usize, args: &[&str]) -> Option<Value> {
@@ -161,20 +157,8 @@ impl Growing {
         Some(serde_json::from_slice(&printed).unwrap())
     }
 
-    fn until(&self, what: &str, holds: impl Fn() -> bool) {
-        let started_at = Instant::now();
-        while !holds() {
-            assert!(
-                started_at.elapsed() < TIMEOUT,
-                "never: {what}\n{}",
-                self.logs()
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
     fn until_they_vote(&self, broker: usize, voters: &[u64]) {
-        self.until(&format!("{voters:?} vote"), || {
+        eventually(&format!("{voters:?} vote"), || {
             let Some(found) = self.json(broker, &["cluster", "voters"]) else {
                 return false;
             };
@@ -224,6 +208,14 @@ impl Growing {
             format!("--- {}\n{tail}\n", command.log_file.display())
         };
         self.commands.iter().map(tail).collect()
+    }
+}
+
+impl Drop for Growing {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
+        }
     }
 }
 
@@ -277,7 +269,7 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
         let described = brokers.json(broker, &["topic", "describe", "orders"])?;
         Some(described["partitions"][0].clone())
     };
-    brokers.until("all replicas are in sync", || {
+    eventually("all replicas are in sync", || {
         partition(1).is_some_and(|it| it["isr"].as_array().unwrap().len() == 3)
     });
     brokers.produce(1, 100);
@@ -292,7 +284,7 @@ fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
     for id in [0, 1] {
         brokers.stop(id);
         let id = id.to_string();
-        brokers.until("it is struck off", || {
+        eventually("it is struck off", || {
             brokers
                 .millctl(3, &["cluster", "unregister", &id], b"")
                 .is_ok()
@@ -334,7 +326,7 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
 
     brokers.grow_to_three();
     let command = format!("`millctl {}`", replicate.join(" "));
-    brokers.until("health succeeds and names the command", || {
+    eventually("health succeeds and names the command", || {
         health(&brokers).is_some_and(|it| it["warnings"].to_string().contains(&command))
     });
     let with = |more: &[&str]| brokers.json(1, &[&replicate[..], more].concat()).unwrap();
@@ -361,12 +353,12 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
             );
         }
     }
-    brokers.until("the warning is gone", || {
+    eventually("the warning is gone", || {
         health(&brokers).is_some_and(|it| it["warnings"] == json!([]))
     });
 
     brokers.kill(0);
-    brokers.until("other brokers lead all partitions", || {
+    eventually("other brokers lead all partitions", || {
         let cluster = brokers.json(1, &["cluster", "describe"]);
         cluster.is_some_and(|it| {
             it["brokers"][0]["leaders"] == 0 && it["partitions"]["leaderless"] == 0
@@ -411,12 +403,6 @@ fn replicate_sees_every_partition_and_rejects_unknown_topics() {
     assert!(refused.contains("'missing'"), "{refused}");
 }
 
-/// Returns a currently free address.
-fn free_address() -> SocketAddr {
-    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.local_addr().unwrap()
-}
-
 /// Brokers that should join an existing broker, but list each other as initial voters, form a
 /// separate cluster while it is down.
 #[test]
@@ -430,9 +416,8 @@ fn two_clusters_with_one_id_stay_apart_and_report_it() {
     certs(&brokers.dir.path().join("certs"), &cluster);
     brokers.known = brokers.dir.path().join("known_cluster");
 
-    for id in 1..=2 {
+    for _ in 1..=2 {
         brokers.add(&[]);
-        brokers.commands[id].quic = free_address();
     }
     let lone = brokers.commands.iter().map(|it| it.args.clone());
     let lone: Vec<Vec<OsString>> = lone.collect();
@@ -457,14 +442,14 @@ fn two_clusters_with_one_id_stay_apart_and_report_it() {
     }
     (0..3).for_each(|id| brokers.start(id));
     for broker in 0..3 {
-        brokers.until("it is said that they are two", || {
+        eventually("it is said that they are two", || {
             let found = brokers.millctl(broker, &["cluster", "health", "--json"], b"");
             let log = std::fs::read_to_string(&brokers.commands[broker].log_file).unwrap();
             found.is_err() && log.contains("two clusters have the id")
         });
     }
     for (broker, count) in [(0, 1), (1, 0), (2, 0)] {
-        brokers.until("each has its own topics", || {
+        eventually("each has its own topics", || {
             let topics = brokers.json(broker, &["topic", "list"]);
             topics.is_some_and(|topics| topics.as_array().unwrap().len() == count)
         });
@@ -478,7 +463,7 @@ fn two_clusters_with_one_id_stay_apart_and_report_it() {
     }
     (1..=2).for_each(|id| brokers.start(id));
     brokers.until_they_vote(2, &[0, 1, 2]);
-    brokers.until("the cluster is one", || {
+    eventually("the cluster is one", || {
         brokers.millctl(1, &["cluster", "health"], b"").is_ok()
     });
     assert_eq!(brokers.consume(2, 100), (0..100).collect::<Vec<_>>());

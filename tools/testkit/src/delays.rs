@@ -1,13 +1,12 @@
 //! Kafka requests for a topic with delayed delivery and one partition.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use millrace_kafka::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, Response};
 use millrace_model::delay_headers::DELIVER_AFTER;
 use millrace_model::{BatchBuilder, BatchSpec, Header, Timestamp};
 
 use crate::client::{Kafka, base_time, records};
+use crate::poll::eventually;
 use crate::transactional_producer::{UNCOMMITTED, read};
 
 pub const TOPIC: &str = "t";
@@ -77,7 +76,7 @@ pub fn delayed(records: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Byt
 /// Returns the visible values from an offset on, once there are at least `count`.
 pub fn visible(kafka: &mut Kafka, from: u64, count: usize) -> Vec<String> {
     let mut values = Vec::new();
-    wait_until("the records", || {
+    eventually("the records", || {
         loop {
             let next = from + values.len() as u64;
             let more = records(&read(kafka, TOPIC, next.cast_signed(), UNCOMMITTED));
@@ -88,15 +87,4 @@ pub fn visible(kafka: &mut Kafka, from: u64, count: usize) -> Vec<String> {
         }
     });
     values
-}
-
-pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let started_at = Instant::now();
-    while !is_done() {
-        assert!(
-            started_at.elapsed().as_secs() < 120,
-            "timed out waiting for {what}"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

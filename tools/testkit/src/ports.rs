@@ -1,7 +1,7 @@
 //! Chooses ports that a test must know before a broker binds them, and detects IPv6.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -23,6 +23,11 @@ pub fn free_port() -> u16 {
             TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
         })
         .expect("a free port")
+}
+
+/// Returns a loopback address with a [`free_port`].
+pub fn free_address() -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, free_port()).into()
 }
 
 /// Returns whether the machine has IPv6. If not, records a skip as `tools/skip` does.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millrace_kafka::*;
 use millrace_model::{Decompressor, ErrorCode, RecordBatch, TopicId};
 
 use crate::client::{Kafka, batch, batches, records};
+use crate::poll::{eventually, eventually_within};
 
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
@@ -71,7 +72,7 @@ impl Worker {
 
     /// Fetches until there are records.
     pub fn take(&mut self) -> Acquired {
-        until(|| {
+        eventually_within(Duration::from_secs(60), "records", || {
             self.send_fetch(500);
             self.receive_fetch().ok().filter(|it| !it.is_empty())
         })
@@ -151,19 +152,6 @@ impl Worker {
     }
 }
 
-/// Repeats an attempt until it succeeds. Only a hang reaches the timeout.
-#[track_caller]
-pub fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(Instant::now() < deadline, "timed out");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Creates a topic with one partition, on these brokers if any are given.
 pub fn create_topic(kafka: &mut Kafka, name: &str, replicas: &[i32], settings: &[(&str, &str)]) {
     let assignment = CreatableReplicaAssignment {
@@ -225,7 +213,7 @@ pub fn create_group(kafka: &mut Kafka, group: &str, settings: &[(&str, &str)]) {
             partitions: vec![Default::default()],
         }],
     };
-    until(|| {
+    eventually("the start offset", || {
         let response = call!(kafka, 0, AlterShareGroupOffsets, request.clone());
         check(response.error_code).ok()?;
         check(response.responses[0].partitions[0].error_code).ok()
@@ -251,7 +239,7 @@ pub fn progress(kafka: &mut Kafka) -> (i64, i64) {
         topics: None,
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
-    until(|| {
+    eventually("the progress", || {
         let response = call!(kafka, 1, DescribeShareGroupOffsets, request.clone());
         let found = &response.groups[0].topics.first()?.partitions[0];
         (found.error_code == 0).then_some((found.start_offset, found.lag))
@@ -293,7 +281,7 @@ pub fn delete_records(kafka: &mut Kafka, offset: i64) {
 pub fn letters(kafka: &mut Kafka, count: usize) -> Vec<BTreeMap<String, String>> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let (mut letters, mut scratch) = (Vec::new(), Decompressor::new());
-    until(|| {
+    eventually("the dead letters", || {
         for batch in batches(&kafka.fetch("dlq.t", 0, letters.len() as i64)) {
             let records = RecordBatch::check(&batch)
                 .unwrap()

@@ -6,7 +6,8 @@ use millrace_kafka::{
 };
 use millrace_model::{BatchSpec, ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_testkit::client::{Kafka, PRODUCE, only, produce_request};
-use millrace_testkit::delays::{TOPIC, YEAR_MS, builder, create, delayed, visible, wait_until};
+use millrace_testkit::delays::{TOPIC, YEAR_MS, builder, create, delayed, visible};
+use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::{DAY_MS, Dev, call_text};
@@ -39,7 +40,7 @@ fn records_are_due_to_the_millisecond_and_retention_starts_then() {
     dev.pass(1);
     assert_eq!(visible(&mut kafka, 1, 1), ["b"]);
     dev.pass(29 * DAY_MS);
-    wait_until("retention", || {
+    eventually("retention", || {
         dev.pass(1);
         kafka.fetch(TOPIC, 0, 0).error_code == ErrorCode::OffsetOutOfRange as i16
     });
@@ -100,7 +101,7 @@ fn an_overdue_transaction_is_delivered_at_its_commit_and_an_aborted_one_never() 
     assert_eq!(committed.end(&mut kafka, true), ErrorCode::None);
     assert_eq!(aborted.end(&mut kafka, false), ErrorCode::None);
     assert_eq!(visible(&mut kafka, 1, 1), ["committed"]);
-    wait_until("an empty backlog", || metric(&dev, "delayed_records") == 0);
+    eventually("an empty backlog", || metric(&dev, "delayed_records") == 0);
     assert_eq!(visible(&mut kafka, 0, 2), ["earlier", "committed"]);
 }
 
@@ -111,7 +112,7 @@ fn a_full_backlog_rejects_producers_until_it_is_delivered() {
     for _ in 0..2 {
         kafka.produce(TOPIC, 0, batch.clone());
     }
-    wait_until("the limit", || metric(&dev, "delayed_full_partitions") == 1);
+    eventually("the limit", || metric(&dev, "delayed_full_partitions") == 1);
     let refused = only(kafka.call(
         PRODUCE,
         produce_request(-1, TOPIC, [(0, Some(batch.clone()))]),
@@ -153,7 +154,7 @@ fn a_backlog_beyond_memory_is_delivered_in_order_and_a_far_record_pins_no_space(
             .eq((1..=COUNT).map(value))
     );
     dev.pass(8 * DAY_MS);
-    wait_until("free space", || {
+    eventually("free space", || {
         dev.pass(1);
         metric(&dev, "log_bytes") < 6 << 20
     });
@@ -184,15 +185,15 @@ fn an_idle_partition_returns_the_memory_that_others_need() {
             kafka.produce(TOPIC, partition, batch.clone());
         }
         kafka.produce(TOPIC, partition, delayed([("plain", 0)]));
-        wait_until("the plain record", || {
+        eventually("the plain record", || {
             kafka.fetch(TOPIC, partition, 0).high_watermark == 1
         });
     }
-    wait_until("the spill", || {
+    eventually("the spill", || {
         metric(&dev, "delayed_memory_bytes") < 3 << 20
     });
     dev.pass(5);
-    wait_until("all records", || {
+    eventually("all records", || {
         metric(&dev, "delayed_records_delivered_total") == 68
     });
 }

@@ -3,6 +3,7 @@
 use millrace_kafka::Response;
 use millrace_model::{BatchBuilder, BatchSpec, Compression, ErrorCode, Header, Timestamp};
 use millrace_testkit::client::{Kafka, base_time, batch, keyed, records};
+use millrace_testkit::poll::eventually;
 use millrace_testkit::queue_worker::*;
 use millrace_testkit::share_group::join;
 use millrace_testkit::transactional_producer::{Flow, Producer};
@@ -119,7 +120,7 @@ fn a_record_that_kills_its_consumers_spares_its_neighbours() {
     assert_eq!(fatal[4..], [[(POISON..POISON + 1, 5)]]);
     accepted.sort_unstable();
     assert!(accepted.into_iter().eq((0..500).filter(|it| *it != POISON)));
-    until(|| (progress(&mut kafka) == (500, 0)).then_some(()));
+    eventually("the start offset", || progress(&mut kafka) == (500, 0));
 }
 
 #[test]
@@ -201,11 +202,11 @@ fn compacted_offsets_are_never_acquired() {
     }
     // This count becomes outdated.
     assert_eq!(progress(&mut kafka).0, 0);
-    until(|| {
+    eventually("retention", || {
         dev.pass(700_000);
-        (records(&kafka.fetch("t", 0, 0)).len() == 2).then_some(())
+        records(&kafka.fetch("t", 0, 0)).len() == 2
     });
-    until(|| (progress(&mut kafka) == (0, 2)).then_some(()));
+    eventually("the lag", || progress(&mut kafka) == (0, 2));
     let (mut a, left) = (
         worker(&dev, "a"),
         [(950_007..950_008, 1), (999_999..1_000_000, 1)],
@@ -255,18 +256,20 @@ fn lag_excludes_markers_and_aborted_records_that_no_fetch_has_reached() {
     let mut a = worker(&dev, "a");
     a.max_records = 1;
     for (lag, offset) in [(4, 0), (3, 1), (2, 6), (1, 7)] {
-        until(|| (progress(&mut kafka).1 == lag).then_some(()));
+        eventually("the lag", || progress(&mut kafka).1 == lag);
         assert_eq!(a.take(), [(offset..offset + 1, 1)]);
         a.ack(offset..offset + 1, ACCEPT).unwrap();
     }
     // The start offset passes the marker at 8 only if a read has included it.
-    until(|| matches!(progress(&mut kafka), (8 | 9, 0)).then_some(()));
+    eventually("an empty backlog", || {
+        matches!(progress(&mut kafka), (8 | 9, 0))
+    });
     configure(
         &mut kafka,
         "g",
         &[("share.isolation.level", "read_uncommitted")],
     );
-    until(|| matches!(progress(&mut kafka), (8 | 9, 2)).then_some(()));
+    eventually("the lag", || matches!(progress(&mut kafka), (8 | 9, 2)));
 }
 
 #[test]
@@ -275,7 +278,7 @@ fn a_new_group_starts_exactly_at_its_first_join() {
     let mut kafka = Kafka::connect(dev.address("kafka"));
     create_topic(&mut kafka, "t", &[], &[("write.caching", "true")]);
     produce(&mut kafka, 0..3);
-    until(|| match kafka.call(1, join("g", "t")) {
+    eventually("the join", || match kafka.call(1, join("g", "t")) {
         Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
         other => panic!("{other:?}"),
     });
@@ -376,5 +379,5 @@ fn dead_letters_wait_for_their_topic_and_copy_what_they_can() {
             .map(|(name, it)| (name.to_owned(), it.to_owned()))
             .into()
     );
-    until(|| (progress(&mut kafka) == (32, 0)).then_some(()));
+    eventually("the start offset", || progress(&mut kafka) == (32, 0));
 }

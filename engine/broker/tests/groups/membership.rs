@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millrace_kafka::{ApiKey, JoinGroupResponse, Response};
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
 use crate::client::{Kafka, join};
 use crate::rig::Rig;
@@ -84,13 +85,8 @@ fn rejoin(members: Vec<Member>) -> Vec<Member> {
         .collect()
 }
 
-fn wait_for(what: &str, mut happened: impl FnMut() -> bool) {
-    let since = Instant::now();
-    while !happened() {
-        assert!(since.elapsed() < Duration::from_secs(20), "{what}");
-        thread::sleep(Duration::from_millis(50));
-    }
-}
+/// Shorter than the default session timeout.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A group forms within the initial delay; it is long enough for threads to start.
 const DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "500");
@@ -138,7 +134,7 @@ fn a_silent_member_is_let_go() {
         panic!("another answer");
     };
     silent.sync("g", &joined).unwrap();
-    wait_for("its session is over", || {
+    eventually_within(TIMEOUT, "its session is over", || {
         silent.heartbeat("g", &joined) == ErrorCode::UnknownMemberId || {
             // A heartbeat would keep it alive.
             thread::sleep(Duration::from_millis(800));
@@ -166,11 +162,13 @@ fn members_that_died_with_the_broker_expire_without_a_request() {
     // Only metrics are requested, so the coordinator must wake by itself.
     let stable = "millrace_groups{type=\"classic\",state=\"Stable\"} 1";
     let empty = "millrace_groups{type=\"classic\",state=\"Empty\"} 1";
-    wait_for("the group was loaded", || {
+    eventually_within(TIMEOUT, "the group was loaded", || {
         let text = rig.metrics();
         text.contains(stable) || text.contains(empty)
     });
-    wait_for("its member is gone", || rig.metrics().contains(empty));
+    eventually_within(TIMEOUT, "its member is gone", || {
+        rig.metrics().contains(empty)
+    });
 }
 
 #[test]
@@ -217,7 +215,7 @@ fn a_stop_does_not_wait_for_a_rebalance() {
     };
     // This join waits for the first member, which never rejoins.
     second.send(7, join("g", &response.member_id)).unwrap();
-    wait_for("the rebalance has begun", || {
+    eventually_within(TIMEOUT, "the rebalance has begun", || {
         member.heartbeat() == ErrorCode::RebalanceInProgress
     });
     rig.stop();

@@ -7,6 +7,7 @@ use millrace_kafka::Response;
 use millrace_model::ErrorCode;
 use millrace_net::tls::ServerIdentity;
 use millrace_testkit::client::Kafka;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::queue_worker::*;
 use millrace_testkit::share_group::join;
 
@@ -173,7 +174,7 @@ fn a_late_initialization_starts_at_the_time_of_the_join() {
     // This file prevents the creation of the share log.
     let obstacle = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
     std::fs::write(&obstacle, "").unwrap();
-    until(|| match kafka.call(1, join("g", "t")) {
+    eventually("the join", || match kafka.call(1, join("g", "t")) {
         Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
         other => panic!("{other:?}"),
     });

@@ -2,10 +2,10 @@
 
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, TopicId};
+use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::listeners::cluster::start_three;
-use crate::listeners::eventually;
 use crate::logins::connect;
 use crate::rig::Rig;
 

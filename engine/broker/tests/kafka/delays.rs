@@ -4,9 +4,8 @@ use bytes::Bytes;
 use millrace_client::ProducerRecord;
 use millrace_model::delay_headers::{CURSOR, DELIVER_AFTER, DELIVER_AT, TICKET};
 use millrace_model::{BatchSpec, Compression, ErrorCode, Offset};
-use millrace_testkit::delays::{
-    TOPIC, YEAR_MS, append, builder, create, delayed, visible, wait_until,
-};
+use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, delayed, visible};
+use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::client::{Kafka, PRODUCE, compressed, keyed, only, produce_request};
@@ -93,10 +92,10 @@ fn a_due_record_behind_an_open_transaction_is_reported_as_late() {
     assert_eq!(open.produce(kafka, TOPIC, &["open"]), ErrorCode::None);
     kafka.produce(TOPIC, 0, delayed([("due", 1)]));
     let is_late = || metric(rig, "millrace_delayed_late_milliseconds") > 0;
-    wait_until("the late record", is_late);
+    eventually("the late record", is_late);
     assert_eq!(open.end(kafka, false), ErrorCode::None);
     assert_eq!(visible(kafka, 0, 1), ["due"]);
-    wait_until("no late record", || !is_late());
+    eventually("no late record", || !is_late());
 }
 
 #[test]
@@ -179,7 +178,7 @@ async fn delays_are_fixed_at_topic_creation() {
 
     client.alter_topic(TOPIC, Some(2), &[]).await.unwrap();
     kafka.produce(TOPIC, 1, delayed([("added", 5)]));
-    wait_until("the added partition", || {
+    eventually("the added partition", || {
         kafka.fetch(TOPIC, 1, 0).high_watermark == 1
     });
 
@@ -192,5 +191,5 @@ async fn delays_are_fixed_at_topic_creation() {
     };
     assert!(has_logs());
     client.delete_topic(TOPIC).await.unwrap();
-    wait_until("the removal of all logs", || !has_logs());
+    eventually("the removal of all logs", || !has_logs());
 }

@@ -6,11 +6,11 @@ use millrace_engine::config::Config;
 use millrace_kafka::*;
 use millrace_model::ErrorCode;
 use millrace_security::delegation::DelegationKey;
+use millrace_testkit::poll::eventually;
 use ring::{digest, hmac, pbkdf2};
 
 use crate::client::{Kafka, batch, only, produce_request};
 use crate::listeners::cluster::start_three;
-use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password, take_password};
 use crate::quotas::limit;
 use crate::rig::Rig;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use millrace_engine::config::{Config, DirectoryIds, JournalUse, Paths};
 use millrace_kafka::MetadataResponsePartition;
-use millrace_testkit::delays::wait_until;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::ports::free_port;
 
 use crate::client::{batch, from, only, produce_request, records};
@@ -56,7 +56,7 @@ fn partitions_with(rig: &Rig, test: impl Fn(&MetadataResponsePartition) -> bool)
 }
 
 fn wait_offline(rig: &Rig, expected: &[i32]) {
-    wait_until("the offline replicas", || {
+    eventually("the offline replicas", || {
         partitions_with(rig, |it| !it.offline_replicas.is_empty()) == expected
     });
 }
@@ -68,11 +68,11 @@ fn try_produce(rig: &Rig, topic: &str, partition: i32, value: &str) -> bool {
 
 /// Writes a value to each partition, on whichever broker leads it.
 fn produce(rigs: &[&Rig], topic: &str, value: &str) {
-    wait_until("the topic", || {
+    eventually("the topic", || {
         connect(rigs[0]).topic(topic).error_code == 0
     });
     for partition in 0..PARTITIONS {
-        wait_until("a leader", || {
+        eventually("a leader", || {
             rigs.iter()
                 .any(|it| try_produce(it, topic, partition, value))
         });
@@ -169,12 +169,12 @@ fn the_replicas_of_a_failed_directory_are_copied_again_after_its_removal() {
         config.default_replication_factor = 3.try_into().unwrap();
     });
     produce(&[&rigs[0], &rigs[1], &rigs[2]], "t", "first");
-    wait_until("the logs", || stored_in(&rigs[0], "b", "t").len() == 2);
+    eventually("the logs", || stored_in(&rigs[0], "b", "t").len() == 2);
     let affected = stored_in(&rigs[0], "b", "t");
     unmount(&rigs[0], "b");
     wait_offline(&rigs[1], &affected);
     let out_of_sync = |rig: &Rig| partitions_with(rig, |it| !it.isr_nodes.contains(&1));
-    wait_until("the ISR", || out_of_sync(&rigs[1]) == affected);
+    eventually("the ISR", || out_of_sync(&rigs[1]) == affected);
     produce(&[&rigs[0], &rigs[1], &rigs[2]], "t", "second");
 
     rigs[0].shut_down();
@@ -184,9 +184,9 @@ fn the_replicas_of_a_failed_directory_are_copied_again_after_its_removal() {
     config.quic.set_port(port);
     config.controller_quorum_voters.0[0].port = port;
     rigs[0].start_again();
-    wait_until("the copies", || out_of_sync(&rigs[1]).is_empty());
+    eventually("the copies", || out_of_sync(&rigs[1]).is_empty());
     for partition in affected {
-        wait_until("the records", || {
+        eventually("the records", || {
             let mut found = records(&connect(&rigs[0]).fetch("t", partition, 0));
             // A retry may have stored a value twice.
             found.dedup_by_key(|it| it.1.clone());

@@ -10,7 +10,7 @@ use millrace_kafka::{
     DeleteTopicsRequest, DescribeLogDirsRequest, DescribeLogDirsResult, MetadataRequest, Response,
 };
 use millrace_model::ErrorCode;
-use millrace_testkit::delays::wait_until;
+use millrace_testkit::poll::eventually;
 
 use crate::client::{Kafka, batch, metadata, records};
 use crate::dynamic_settings::{BROKER, alter};
@@ -118,7 +118,7 @@ impl Broker {
     }
 
     fn wait_only_in(&mut self, directory: usize) {
-        wait_until("one copy", || {
+        eventually("one copy", || {
             self.copies("t") == [(directory, false)]
                 && (0..3).all(|it| it == directory || self.logs_in(it) == 0)
         });
@@ -128,7 +128,7 @@ impl Broker {
     fn begin_stalled_move(&mut self, directory: usize) {
         assert_eq!(self.set(RATE, Some("1")), ErrorCode::None);
         assert_eq!(self.move_to(directory), ErrorCode::None);
-        wait_until("the future copy", || {
+        eventually("the future copy", || {
             self.describe()[directory].topics[0].partitions[0].offset_lag > 0
         });
     }
@@ -164,7 +164,7 @@ impl Broker {
 
     fn assert_records(&mut self, end: u64) {
         let mut next = 0;
-        wait_until("all records", || {
+        eventually("all records", || {
             let (from, data) = (next, self.kafka.fetch("t", 0, next as i64));
             for record in records(&data).into_iter().filter(|it| it.0 >= from) {
                 assert!(record == (next, value(next)), "{} at {next}", record.0);
@@ -245,7 +245,7 @@ fn a_restart_or_a_deletion_removes_the_future_copy() {
             ..Default::default()
         },
     );
-    wait_until("the removal", || (0..3).all(|it| broker.logs_in(it) == 0));
+    eventually("the removal", || (0..3).all(|it| broker.logs_in(it) == 0));
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn an_offline_directory_is_neither_target_nor_source() {
     let fail = |broker: &mut Broker, directory: usize| {
         let path = &broker.paths[directory];
         fs::rename(path, path.with_extension("away")).unwrap();
-        wait_until("the failure", || {
+        eventually("the failure", || {
             broker.describe()[directory].error_code == ErrorCode::KafkaStorageError as i16
         });
     };

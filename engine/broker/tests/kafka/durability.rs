@@ -15,6 +15,7 @@ use millrace_kafka::{
 use millrace_model::{
     BatchBuilder, BatchSpec, ErrorCode, Header, LogId, PartitionId, Timestamp, TopicId,
 };
+use millrace_testkit::poll::eventually;
 
 use crate::client::{Kafka, base_time, batch, end_of, from, keyed, records};
 use crate::dynamic_settings::{TOPIC, alter};
@@ -70,9 +71,7 @@ fn the_check_removes_them_and_young_ones_protect_what_shares_their_segment() {
     kafka.produce("t", 1, old_batch());
     kafka.produce("t", 0, old_batch());
     let gone = ErrorCode::OffsetOutOfRange as i16;
-    while kafka.fetch("t", 0, 0).error_code != gone {
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("retention", || kafka.fetch("t", 0, 0).error_code == gone);
     assert_eq!(records(&kafka.fetch("t", 1, 0)).len(), 11);
     assert_eq!(kafka.produce("t", 0, batch(&["next"])), 10);
 }
@@ -144,9 +143,7 @@ fn groups_keep_their_offsets_under_any_topic_defaults() {
     // Wait for the check in progress, and then for a complete one.
     for _ in 0..2 {
         let offset = kafka.produce("t", 0, batch(&["soon gone"]));
-        while kafka.fetch("t", 0, offset).error_code == 0 {
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        eventually("retention", || kafka.fetch("t", 0, offset).error_code != 0);
     }
     drop(kafka);
     rig.shut_down();

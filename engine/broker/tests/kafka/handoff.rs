@@ -1,6 +1,7 @@
 //! Tests the handoff of connections to the shard that owns their partitions.
 
 use millrace_kafka::ApiKey;
+use millrace_testkit::poll::eventually;
 
 use crate::client::{Kafka, PRODUCE, batch, from, produce_request, produced, records};
 use crate::metrics::metric;
@@ -77,9 +78,7 @@ fn a_place_is_taken_where_a_connection_was_accepted_and_free_when_it_ends() {
         kafka.produce("t", 0, batch(&["x"]));
         drop(kafka);
         let is_free = || metric(&rig, "millrace_kafka_connections{") == 0;
-        while !is_free() {
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
+        eventually("a free slot", is_free);
     }
     assert!(metric(&rig, "millrace_kafka_connections_moved") > 0);
     assert_eq!(metric(&rig, "millrace_kafka_connections_refused"), 0);

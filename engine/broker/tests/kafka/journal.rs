@@ -2,82 +2,29 @@
 //! of cores changes, and are in the partitions' own files after a clean shutdown.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use millrace_kafka::ApiKey;
+use millrace_testkit::process::{BrokerProcess, Launcher};
 
 use crate::client::{Kafka, PRODUCE, batch, end_of, produce_request, produced, records};
 
 const PARTITIONS: i32 = 40;
 
-/// A broker process, which is killed on drop.
-struct Broker {
-    child: Child,
-    kafka: SocketAddr,
-    http: SocketAddr,
+fn launcher(directory: &Path, cores: u32) -> Launcher {
+    Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .arg("serve")
+        .data_dir(directory.join("data"))
+        .ephemeral_ports()
+        .args(["--cores", &cores.to_string()])
 }
 
-impl Broker {
-    fn start(directory: &Path, cores: u32) -> Self {
-        let log = File::create(directory.join("log")).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-        command
-            .arg("serve")
-            .arg("--data-dir")
-            .arg(directory.join("data"))
-            .args(["--cores", &cores.to_string(), "--shard-pinned", "false"])
-            .args(["--journal", "on"])
-            .args(["--num-partitions", &PARTITIONS.to_string()]);
-        for listener in ["--quic", "--kafka", "--http"] {
-            command.args([listener, "127.0.0.1:0"]);
-        }
-        let mut child = command.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let mut ready = String::new();
-        BufReader::new(child.stdout.take().unwrap())
-            .read_line(&mut ready)
-            .unwrap();
-        let address = |listener: &str| {
-            let mut words = ready.split_whitespace();
-            let address = words.find_map(|word| word.strip_prefix(listener)?.strip_prefix('='));
-            address
-                .unwrap_or_else(|| panic!("{ready}"))
-                .parse()
-                .unwrap()
-        };
-        let (kafka, http) = (address("kafka"), address("http"));
-        Self { child, kafka, http }
-    }
-
-    /// Returns the sum of a metric over all shards.
-    fn metric(&self, name: &str) -> u64 {
-        let mut http = TcpStream::connect(self.http).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-            .unwrap();
-        let mut text = String::new();
-        http.read_to_string(&mut text).unwrap();
-        let lines = text.lines().filter(|line| line.starts_with(name));
-        let values = lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
-        values.sum()
-    }
-
-    fn stop(mut self) {
-        let id = self.child.id().to_string();
-        let kill_status = Command::new("kill").args(["-s", "TERM", &id]).status();
-        assert!(kill_status.unwrap().success());
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // The process may already have exited cleanly.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn start(directory: &Path, cores: u32) -> BrokerProcess {
+    launcher(directory, cores)
+        .args(["--shard-pinned", "false", "--journal", "on"])
+        .args(["--num-partitions", &PARTITIONS.to_string()])
+        .start()
 }
 
 /// The acknowledged values of each partition, by offset.
@@ -149,8 +96,8 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = AcknowledgedValues::default();
     for cores in [1, 1, 2, 1, 5, 5, 3] {
-        let broker = Broker::start(directory.path(), cores);
-        let mut kafka = Kafka::connect(broker.kafka);
+        let broker = start(directory.path(), cores);
+        let mut kafka = Kafka::connect(broker.kafka());
         kafka.topic("t");
         acknowledged.check(&mut kafka);
         let first = acknowledged.rounds;
@@ -169,8 +116,8 @@ fn journaled_records_survive_a_kill_with_any_core_count() {
         }
         // Killed with requests in flight.
     }
-    let broker = Broker::start(directory.path(), 1);
-    let mut kafka = Kafka::connect(broker.kafka);
+    let broker = start(directory.path(), 1);
+    let mut kafka = Kafka::connect(broker.kafka());
     acknowledged.check(&mut kafka);
     assert_eq!(journals(directory.path()), [] as [String; 0]);
 }
@@ -180,10 +127,10 @@ fn an_orderly_stop_leaves_the_journal_empty() {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = AcknowledgedValues::default();
     for round in 0..2 {
-        let broker = Broker::start(directory.path(), 1);
-        let log = fs::read_to_string(directory.path().join("log")).unwrap();
+        let mut broker = start(directory.path(), 1);
+        let log = broker.log();
         assert!(!log.contains("the journal holds records"), "{log}");
-        let mut kafka = Kafka::connect(broker.kafka);
+        let mut kafka = Kafka::connect(broker.kafka());
         kafka.topic("t");
         acknowledged.check(&mut kafka);
         while broker.metric("millrace_journal_runs_total") < 100 {
@@ -191,44 +138,29 @@ fn an_orderly_stop_leaves_the_journal_empty() {
             acknowledged.receive(&mut kafka, &value);
         }
         drop(kafka);
-        broker.stop();
+        assert!(broker.terminate().success());
         assert_eq!(journals(directory.path()), ["1000"], "life {round}");
     }
     // The journal is empty and can be removed.
     fs::remove_dir_all(directory.path().join("data/journal")).unwrap();
-    let broker = Broker::start(directory.path(), 1);
-    acknowledged.check(&mut Kafka::connect(broker.kafka));
+    let broker = start(directory.path(), 1);
+    acknowledged.check(&mut Kafka::connect(broker.kafka()));
 }
 
 #[test]
 fn a_journal_that_cannot_be_read_is_named_and_nothing_starts_without_it() {
     let directory = tempfile::tempdir().unwrap();
     let journal = directory.path().join("data/journal/1000");
-    Broker::start(directory.path(), 1).stop();
+    assert!(start(directory.path(), 1).terminate().success());
     fs::create_dir_all(journal.parent().unwrap()).unwrap();
     fs::write(&journal, "no journal".repeat(10_000)).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-    command
-        .arg("serve")
-        .arg("--data-dir")
-        .arg(directory.path().join("data"));
-    command.args([
-        "--cores",
-        "1",
-        "--quic",
-        "127.0.0.1:0",
-        "--kafka",
-        "none",
-        "--http",
-        "none",
-    ]);
-    let refused = command.output().unwrap();
-    let stderr = String::from_utf8(refused.stderr).unwrap();
-    assert!(!refused.status.success(), "{stderr}");
+    let mut refused = launcher(directory.path(), 1).spawn();
+    assert!(!refused.wait().success());
+    let stderr = refused.log();
     assert!(
         stderr.contains("journal/1000") && stderr.contains("move it away"),
         "{stderr}"
     );
     fs::remove_file(&journal).unwrap();
-    Broker::start(directory.path(), 1).stop();
+    assert!(start(directory.path(), 1).terminate().success());
 }

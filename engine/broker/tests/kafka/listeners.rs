@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::ports::{free_port, has_ipv6};
 
 use crate::client::{Kafka, batch, metadata};
@@ -52,14 +53,6 @@ fn brokers(kafka: &mut Kafka) -> Vec<Address> {
 fn is_served(kafka: &mut Kafka) -> bool {
     let (_, frame) = kafka.frame(12, &MetadataRequest::default().into());
     kafka.stream().write_all(&frame).is_ok() && kafka.receive_frame().is_ok()
-}
-
-pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]

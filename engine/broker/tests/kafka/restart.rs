@@ -1,54 +1,23 @@
 //! Tests that records acknowledged over the Kafka protocol survive a process crash.
 
-use std::io::{BufRead as _, BufReader};
-use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use millrace_kafka::ApiKey;
+use millrace_testkit::process::{BrokerProcess, Launcher};
 
 use crate::client::{Kafka, PRODUCE, batch, only, produce_request, records};
 use crate::seccomp::refuse_io_uring;
 
-/// A broker process, which is killed on drop.
-struct Broker {
-    child: Child,
-    kafka: SocketAddr,
-}
-
-impl Broker {
-    fn start(data_dir: &Path, has_io_uring: bool) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
-        if !has_io_uring {
-            refuse_io_uring(&mut command);
-        }
-        command.arg("serve").arg("--data-dir").arg(data_dir);
-        for listener in ["--quic", "--kafka"] {
-            command.args([listener, "127.0.0.1:0"]);
-        }
-        let mut child = command
-            .args(["--http", "none", "--cores", "2"])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut ready = String::new();
-        BufReader::new(child.stdout.take().unwrap())
-            .read_line(&mut ready)
-            .unwrap();
-        let kafka = ready
-            .split_whitespace()
-            .find_map(|word| word.strip_prefix("kafka="));
-        let kafka = kafka.unwrap().parse().unwrap();
-        Self { child, kafka }
+fn start(data_dir: &Path, has_io_uring: bool) -> BrokerProcess {
+    let mut launcher = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .arg("serve")
+        .data_dir(data_dir)
+        .ephemeral_ports()
+        .args(["--cores", "2"]);
+    if !has_io_uring {
+        launcher = launcher.configure(refuse_io_uring);
     }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
+    launcher.start()
 }
 
 #[test]
@@ -68,8 +37,8 @@ fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
     let mut acknowledged = Vec::new();
     let [incarnations @ .., last] = has_io_uring;
     for (round, has_io_uring) in incarnations.iter().enumerate() {
-        let broker = Broker::start(directory.path(), *has_io_uring);
-        let mut kafka = Kafka::connect(broker.kafka);
+        let broker = start(directory.path(), *has_io_uring);
+        let mut kafka = Kafka::connect(broker.kafka());
         kafka.topic("t");
         for number in 0..30 {
             let value = format!("{round} {number}");
@@ -84,8 +53,8 @@ fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
             acknowledged.push((offset, format!("{round} {number}")));
         }
     }
-    let broker = Broker::start(directory.path(), *last);
-    let kept = records(&Kafka::connect(broker.kafka).fetch("t", 0, 0));
+    let broker = start(directory.path(), *last);
+    let kept = records(&Kafka::connect(broker.kafka()).fetch("t", 0, 0));
     for record in &acknowledged {
         assert!(kept.contains(record), "{record:?} of {kept:?}");
     }

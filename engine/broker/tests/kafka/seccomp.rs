@@ -6,9 +6,9 @@ use std::process::Command;
 
 /// Makes the three io_uring system calls fail for `command`, as the default profiles of Docker and
 /// containerd do.
-pub(crate) fn refuse_io_uring(command: &mut Command) {
+pub(crate) fn refuse_io_uring(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec, the closure only makes two system calls on its own memory.
-    unsafe { command.pre_exec(install) };
+    unsafe { command.pre_exec(install) }
 }
 
 fn install() -> io::Result<()> {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use millrace_kafka::*;
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::share_group::{delete_offsets, join, offsets, reset};
 
 use crate::client::{Kafka, base_time, batch};
-use crate::listeners::eventually;
 use crate::logins::{connect, connect_as, give_password};
 use crate::metrics::metric;
 use crate::rig::Rig;

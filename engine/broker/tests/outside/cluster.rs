@@ -6,18 +6,24 @@ mod share_failover;
 mod unequal_cores;
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::time::Duration;
 
 use millrace_kafka::{MetadataRequest, MetadataResponsePartition};
 use millrace_testkit::client::{Kafka, batch, from, metadata, only, produce_request, records};
+use millrace_testkit::poll::{eventually, eventually_within};
 use millrace_testkit::ports::free_port;
+use millrace_testkit::process::BrokerProcess;
 use tempfile::TempDir;
 
-use crate::process::{Process, eventually};
+use crate::properties::launcher;
 
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
 
 /// The settings of every broker. Leases are long, so that only a probe can detect a kill in time.
 const COMMON: &str = "default.replication.factor=3\nbroker.session.timeout.ms=120000\n";
+
+/// The timeout for a change of the in-sync replicas. It is shorter than a lease.
+const ISR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker's ID and ports.
 struct Node {
@@ -44,8 +50,8 @@ fn voters(nodes: &[Node; 3]) -> String {
 }
 
 /// Starts a broker from a file that names one client listener.
-fn start_from_properties(node: &Node, voters: &str, more: &str) -> Process {
-    Process::start(node.directory.path(), &properties(node, voters, more), &[])
+fn start_from_properties(node: &Node, voters: &str, more: &str) -> BrokerProcess {
+    launcher(1, node.directory.path(), &properties(node, voters, more)).spawn()
 }
 
 fn properties(node: &Node, voters: &str, more: &str) -> String {
@@ -63,7 +69,7 @@ fn properties(node: &Node, voters: &str, more: &str) -> String {
 }
 
 /// Starts a broker from the variables of Apache's image, with an inside and an outside listener.
-fn start_from_variables(node: &Node, voters: &str) -> Process {
+fn start_from_variables(node: &Node, voters: &str) -> BrokerProcess {
     let Node {
         id,
         inside,
@@ -86,7 +92,9 @@ fn start_from_variables(node: &Node, voters: &str) -> Process {
         ("KAFKA_LISTENERS", listeners),
         ("KAFKA_ADVERTISED_LISTENERS", advertised),
     ];
-    Process::start(node.directory.path(), COMMON, &variables)
+    launcher(1, node.directory.path(), COMMON)
+        .configure(|command| command.envs(variables))
+        .spawn()
 }
 
 fn connect(node: &Node) -> Kafka {
@@ -95,7 +103,7 @@ fn connect(node: &Node) -> Kafka {
 
 /// Waits until the test's partition has `in_sync` replicas in sync, including its leader.
 fn partition(node: &Node, in_sync: usize) -> MetadataResponsePartition {
-    eventually("the in-sync replicas", || {
+    eventually_within(ISR_TIMEOUT, "the in-sync replicas", || {
         let partition = connect(node).topic("t").partitions.pop()?;
         let isr = &partition.isr_nodes;
         (isr.len() == in_sync && isr.contains(&partition.leader_id)).then_some(partition)
@@ -105,26 +113,25 @@ fn partition(node: &Node, in_sync: usize) -> MetadataResponsePartition {
 fn produce(leader: &Node, value: &str) {
     eventually("the acknowledgement", || {
         let request = produce_request(-1, "t", [(0, Some(batch(&[value])))]);
-        (only(connect(leader).call(9, request)).error_code == 0).then_some(())
+        only(connect(leader).call(9, request)).error_code == 0
     });
 }
 
 /// Forms a cluster, kills the leader of a partition, and starts it again.
-fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> Process) {
+fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> BrokerProcess) {
     let mut brokers = nodes.each_ref().map(&start);
     for broker in &mut brokers {
-        broker.ready();
+        broker.wait_for_ready();
     }
     eventually("three brokers", || {
         let response = metadata(connect(&nodes[0]).call(12, MetadataRequest::default()));
-        (response.brokers.len() == 3).then_some(())
+        response.brokers.len() == 3
     });
     let index = |id: i32| nodes.iter().position(|node| node.id == id).unwrap();
     let killed = index(partition(&nodes[0], 3).leader_id);
     produce(&nodes[killed], "before");
 
-    brokers[killed].signal("KILL");
-    assert_eq!(brokers[killed].exit_code(), None);
+    brokers[killed].kill();
     let survivor = (killed + 1) % 3;
     let leader = eventually("a new leader", || {
         Some(index(partition(&nodes[survivor], 2).leader_id)).filter(|it| *it != killed)
@@ -136,7 +143,7 @@ fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> Process) {
     // Only the killed broker is reported as gone. A broker that learns of the fencing before its next
     // probe reports nothing.
     let log = eventually("the report of the closed port", || {
-        Some(brokers.each_ref().map(Process::log).concat())
+        Some(brokers.each_ref().map(BrokerProcess::log).concat())
             .filter(|it| it.contains("port is closed"))
     });
     let killed_id = format!("broker={}", nodes[killed].id);

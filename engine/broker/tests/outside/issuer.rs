@@ -9,10 +9,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use millrace_kafka::{Response, SaslAuthenticateRequest, SaslHandshakeRequest};
 use millrace_testkit::client::Kafka;
+use millrace_testkit::poll::eventually;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-use crate::process::{Process, eventually};
+use crate::properties::{launcher, reload};
 
 /// An HTTP server whose response the test can change.
 struct Issuer {
@@ -92,19 +93,21 @@ fn the_broker_outlives_a_broken_issuer_and_is_ready_only_with_keys() {
     let (directory, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let no_cas = directory.path().join("absent.pem").display().to_string();
     let properties = properties(&issuer.url, "kafka");
-    let mut broker = Process::start(directory.path(), &properties, &[("SSL_CERT_FILE", no_cas)]);
-    broker.logged("HTTP status 503");
+    let mut broker = launcher(1, directory.path(), &properties)
+        .env("SSL_CERT_FILE", no_cas)
+        .spawn();
+    broker.wait_for_log("HTTP status 503");
     issuer.respond(302, "location: /keys\r\n", "");
-    broker.logged("redirects");
+    broker.wait_for_log("redirects");
     let secure = issuer.url.replace("http:", "https:");
     issuer.respond(301, &format!("location: {secure}\r\n"), "");
-    broker.logged("no certificate authority is trusted");
+    broker.wait_for_log("no certificate authority is trusted");
     issuer.respond(200, "", "<html>");
-    broker.logged("must be JSON");
+    broker.wait_for_log("must be JSON");
     assert_eq!(broker.stdout(), "");
 
     issuer.serve_key(1);
-    assert!(logs_in(broker.ready(), 1, "kafka"));
+    assert!(logs_in(broker.wait_for_ready().kafka(), 1, "kafka"));
 }
 
 #[test]
@@ -115,20 +118,28 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
         Issuer::start(),
     );
     old.serve_key(1);
-    let mut broker = Process::start(directory.path(), &properties(&old.url, "kafka"), &[]);
-    let kafka = broker.ready();
+    let mut broker = launcher(1, directory.path(), &properties(&old.url, "kafka")).start();
+    let kafka = broker.kafka();
 
     // New rules apply although the issuer is away.
     old.respond(500, "", "");
-    broker.reload(&properties(&old.url, "other"));
-    broker.logged("HTTP status 500");
+    reload(
+        &mut broker,
+        directory.path(),
+        &properties(&old.url, "other"),
+    );
+    broker.wait_for_log("HTTP status 500");
     assert!(logs_in(kafka, 1, "other") && !logs_in(kafka, 1, "kafka"));
 
-    broker.reload(&properties(&new.url, "other"));
-    broker.logged("HTTP status 503");
+    reload(
+        &mut broker,
+        directory.path(),
+        &properties(&new.url, "other"),
+    );
+    broker.wait_for_log("HTTP status 503");
     assert!(logs_in(kafka, 1, "other"));
     new.serve_key(2);
-    eventually("the new key", || logs_in(kafka, 2, "other").then_some(()));
+    eventually("the new key", || logs_in(kafka, 2, "other"));
     assert!(!logs_in(kafka, 1, "other"));
 }
 
@@ -138,15 +149,19 @@ fn a_reload_drops_the_only_issuer_only_with_security_open() {
     issuer.serve_key(1);
     let addresses = "quic=127.0.0.1:0\nkafka=127.0.0.1:0\n";
     let with_issuer = properties(&issuer.url, "kafka");
-    let mut broker = Process::start(directory.path(), &with_issuer, &[]);
-    let kafka = broker.ready();
+    let mut broker = launcher(1, directory.path(), &with_issuer).start();
+    let kafka = broker.kafka();
 
-    broker.reload(addresses);
-    broker.logged("To open the broker on purpose");
+    reload(&mut broker, directory.path(), addresses);
+    broker.wait_for_log("To open the broker on purpose");
     assert!(logs_in(kafka, 1, "kafka"));
 
-    broker.reload(&format!("{addresses}security=open\n"));
-    broker.logged("changed settings: security");
+    reload(
+        &mut broker,
+        directory.path(),
+        &format!("{addresses}security=open\n"),
+    );
+    broker.wait_for_log("changed settings: security");
 }
 
 #[test]
@@ -154,11 +169,10 @@ fn a_shutdown_does_not_wait_for_a_silent_issuer() {
     let directory = tempfile::tempdir().unwrap();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/keys", silent.local_addr().unwrap());
-    let mut broker = Process::start(directory.path(), &properties(&url, "kafka"), &[]);
+    let mut broker = launcher(1, directory.path(), &properties(&url, "kafka")).spawn();
     silent.set_nonblocking(true).unwrap();
     let _request = eventually("the request", || silent.accept().ok());
-    broker.signal("TERM");
-    assert_eq!(broker.exit_code(), Some(0));
+    assert_eq!(broker.terminate().code(), Some(0));
     assert_eq!(broker.stdout(), "");
     assert!(!broker.log().contains("no complete response"));
 }
@@ -166,8 +180,8 @@ fn a_shutdown_does_not_wait_for_a_silent_issuer() {
 #[test]
 fn incomplete_token_settings_refuse_the_start() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = Process::start(directory.path(), &properties("keys.json", ""), &[]);
-    assert_eq!(broker.exit_code(), Some(2));
+    let mut broker = launcher(1, directory.path(), &properties("keys.json", "")).spawn();
+    assert_eq!(broker.wait().code(), Some(2));
     let log = broker.log();
     assert!(log.contains("must begin with https://"), "{log}");
     assert!(

@@ -4,4 +4,4 @@
 
 mod cluster;
 mod issuer;
-mod process;
+mod properties;

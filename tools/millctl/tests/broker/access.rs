@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
 use crate::support::TestBroker;
@@ -102,9 +103,9 @@ fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords(
     broker.stop();
     let password = text(broker.ok(&reset, b""));
     broker.start_again();
-    while broker.data_dir().join("reset.user").exists() {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    eventually("the reset", || {
+        !broker.data_dir().join("reset.user").exists()
+    });
     let mut millctl = broker.millctl(&["user", "list"]);
     millctl.env("MILLRACE_USER", "carol");
     millctl.env("MILLRACE_PASSWORD", password.trim());

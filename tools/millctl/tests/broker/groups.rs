@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use millrace_client::{
     Client, CommitMode, GroupConsumer, GroupOptions, PartitionId, ProducerOptions, ProducerRecord,
 };
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
 use crate::support::TestBroker;
@@ -31,18 +32,6 @@ fn json(bytes: &[u8]) -> Value {
 
 fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()
-}
-
-/// Retries `attempt` until it returns a value.
-fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let started_at = Instant::now();
-    loop {
-        if let Some(done) = attempt() {
-            return done;
-        }
-        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 fn describe(broker: &TestBroker, group: &str) -> Value {
@@ -316,16 +305,14 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
     // Periodic commits are visible while the members run.
     eventually("a commit", || {
         let described = describe(&broker, "g");
-        (column(&described["offsets"], "committed")[3] == Some(1)).then_some(())
+        column(&described["offsets"], "committed")[3] == Some(1)
     });
     first.interrupt();
-    eventually("all for one", || {
-        (shares(&describe(&broker, "g")) == [4]).then_some(())
-    });
+    eventually("all for one", || shares(&describe(&broker, "g")) == [4]);
     second.interrupt();
     // A static member remains until its session expires.
     eventually("an empty group", || {
-        (describe(&broker, "g")["state"] == "Empty").then_some(())
+        describe(&broker, "g")["state"] == "Empty"
     });
     broker.ok(&["group", "delete", "g"], b"");
 }

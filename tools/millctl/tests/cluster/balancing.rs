@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use millrace_testkit::poll::eventually;
 use serde_json::{Value, json};
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 #[test]
 fn hot_leaders_stay_while_they_are_pinned_and_spread_afterwards() {
@@ -42,7 +43,5 @@ fn hot_leaders_stay_while_they_are_pinned_and_spread_afterwards() {
 
     assert!(cluster.run(1, "cluster unpin missing", "").is_err());
     run("cluster unpin hot");
-    eventually("leaders on all brokers", || {
-        (leaders_after_writes() == 3).then_some(())
-    });
+    eventually("leaders on all brokers", || leaders_after_writes() == 3);
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use millrace_testkit::poll::eventually;
 use serde_json::{Value, json};
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 /// Each partition has one replica, so every broker must query the other two.
 const PARTITIONS: u32 = 6;
@@ -39,7 +40,7 @@ fn filled() -> Cluster {
     for broker in 1..=3 {
         eventually("the topic is known", || {
             let response = cluster.api(broker, "GET topics/orders", &Value::Null);
-            (response.0 == 200).then_some(())
+            response.0 == 200
         });
     }
     let partitions = get(&cluster, 1, "topics/orders/partitions");
@@ -68,7 +69,7 @@ fn every_broker_shows_the_whole_cluster() {
         eventually("a group is reset", || {
             let (_, plan) = cluster.api(3, &format!("{path}&plan"), &reset);
             reset["plan"] = plan["plan"].clone();
-            (cluster.api(3, &path, &reset).0 == 200).then_some(())
+            cluster.api(3, &path, &reset).0 == 200
         });
     }
     for broker in 1..=3 {
@@ -173,6 +174,6 @@ fn a_silent_broker_is_named_and_does_not_block_responses() {
     cluster.signal(3, "-CONT");
     eventually("it is back", || {
         let records = get(&cluster, 1, "topics/orders/records");
-        records["missing"].is_null().then_some(())
+        records["missing"].is_null()
     });
 }

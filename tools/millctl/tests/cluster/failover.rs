@@ -1,6 +1,8 @@
 //! Commands that start while the metadata still names a dead leader.
 
-use super::rig::{Cluster, eventually};
+use millrace_testkit::poll::eventually;
+
+use super::rig::Cluster;
 
 #[test]
 fn commands_wait_for_the_new_leader_and_coordinator() {

@@ -3,19 +3,21 @@
 //! promptly, and no acknowledged record may be lost. `tools/chaos` injects such faults randomly
 //! under load.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use millrace_testkit::poll::eventually_within;
+use millrace_testkit::process::{BrokerProcess, Launcher};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{ONE_AT_A_TIME, support};
 
-/// The test timeout.
+/// The time within which a fault must be reported or repaired.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a test watches for something that must not happen.
@@ -75,7 +77,7 @@ impl TestCluster {
     }
 
     fn until_health(&self, what: &str, holds: impl Fn(bool, &str) -> bool) {
-        until(what, || {
+        eventually_within(TIMEOUT, what, || {
             let (healthy, text) = self.health();
             holds(healthy, &text)
         });
@@ -111,12 +113,9 @@ impl TestCluster {
     }
 
     /// Starts a broker with another broker's settings and these overrides.
-    fn extra_broker(&self, like: u32, over: &[(&str, &str)]) -> ExtraBroker {
+    fn extra_broker(&self, like: u32, over: &[(&str, &str)]) -> BrokerProcess {
         let config = self.place().join(format!("broker-{like}/millrace.toml"));
-        let log = self.dir.path().join("stranger.log");
         let elsewhere = self.dir.path().join("elsewhere");
-        let mut command = Command::new(support::broker_bin());
-        command.arg("serve").arg("--config").arg(config);
         let own = [
             ("--data-dir", elsewhere.to_str().unwrap()),
             ("--quic", "127.0.0.1:0"),
@@ -125,39 +124,23 @@ impl TestCluster {
         ];
         let is_over = |key: &str| over.iter().any(|(other, _)| *other == key);
         let own = own.iter().filter(|(key, _)| !is_over(key));
-        for (key, value) in own.chain(over) {
-            command.args([key, value]);
-        }
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap())
+        serve(&config)
+            .args(own.chain(over).flat_map(|(key, value)| [key, value]))
             .spawn()
-            .unwrap();
-        ExtraBroker { child, log }
     }
 
     /// Starts a stopped broker of the cluster.
-    fn start(&self, broker: u32) -> ExtraBroker {
+    fn start(&self, broker: u32) -> BrokerProcess {
         self.start_with(broker, &[])
     }
 
     /// Starts a stopped broker in its own directory, with additional flags.
-    fn start_with(&self, broker: u32, flags: &[&str]) -> ExtraBroker {
+    fn start_with(&self, broker: u32, flags: &[&str]) -> BrokerProcess {
         let place = self.place().join(format!("broker-{broker}"));
-        let log = place.join("again.log");
-        let child = Command::new(support::broker_bin())
-            .arg("serve")
-            .arg("--config")
-            .arg(place.join("millrace.toml"))
+        serve(&place.join("millrace.toml"))
             .args(flags)
-            .current_dir(&place)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap())
+            .configure(|command| command.current_dir(&place))
             .spawn()
-            .unwrap();
-        ExtraBroker { child, log }
     }
 
     fn kill(&self, broker: usize) {
@@ -171,43 +154,19 @@ impl Drop for TestCluster {
     }
 }
 
-/// A separate broker process that stops when the test ends.
-struct ExtraBroker {
-    child: Child,
-    log: PathBuf,
+fn serve(config: &Path) -> Launcher {
+    Launcher::new(support::broker_bin())
+        .args(["serve", "--config"])
+        .arg(config)
 }
 
-impl ExtraBroker {
-    fn log_output(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
-    }
-
-    /// Asserts that the broker fails to start with this reason.
-    fn ends_with(mut self, reason: &str) {
-        let child = &mut self.child;
-        until("it ends", || child.try_wait().unwrap().is_some());
-        let status = self.child.wait().unwrap();
-        let output = self.log_output();
-        assert!(
-            !status.success() && output.contains(reason),
-            "{status}: {output}"
-        );
-    }
-}
-
-impl Drop for ExtraBroker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not after {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+/// Asserts that the broker fails to start with this reason.
+fn assert_refused(mut broker: BrokerProcess, reason: &str) {
+    let status = broker.wait();
+    assert!(
+        !status.success() && broker.log().contains(reason),
+        "{status}, expected: {reason}"
+    );
 }
 
 #[test]
@@ -215,7 +174,7 @@ fn a_broker_of_another_cluster_does_not_start() {
     let cluster = TestCluster::new();
     let other = "0123456789abcdef0123456789abcdef";
     let foreign = cluster.extra_broker(3, &[("--cluster-id", other)]);
-    foreign.ends_with(other);
+    assert_refused(foreign, other);
     cluster.until_healthy();
 }
 
@@ -225,10 +184,13 @@ fn the_data_of_another_broker_is_left_alone() {
     let data = |id: u32| cluster.place().join(format!("broker-{id}/data"));
     let text = |path: &Path| path.to_str().unwrap().to_owned();
     let used = cluster.extra_broker(2, &[("--data-dir", &text(&data(2)))]);
-    used.ends_with("in use by another broker");
+    assert_refused(used, "in use by another broker");
     cluster.kill(3);
     let others = cluster.extra_broker(2, &[("--data-dir", &text(&data(3)))]);
-    others.ends_with("belongs to node.id 3, but this broker is configured as 2");
+    assert_refused(
+        others,
+        "belongs to node.id 3, but this broker is configured as 2",
+    );
     let up = cluster.local(&["cluster", "up", "--detach", "--json"]);
     assert!(up.unwrap().status.success());
     cluster.until_healthy();
@@ -245,7 +207,7 @@ fn the_id_of_a_live_broker_cannot_be_taken() {
         let own = cluster.dir.path().join(format!("thief-{number}"));
         let thief = cluster.extra_broker(number, &[("--data-dir", own.to_str().unwrap())]);
         let refusal = format!("another process is running as broker {number}");
-        until("it is refused", || thief.log_output().contains(&refusal));
+        eventually_within(TIMEOUT, "it is refused", || thief.log().contains(&refusal));
         cluster.until_healthy();
     }
     cluster.produce("orders", "after\n");
@@ -288,7 +250,7 @@ fn corrupt_last_in_sync_replica(
     cluster: &TestCluster,
     options: &str,
     flags: &[&str],
-) -> (ExtraBroker, String) {
+) -> (BrokerProcess, String) {
     for command in [
         &format!("topic create orders --config min.insync.replicas=2 {options}"),
         "cluster reassign orders --partition 0 --replicas 2,3",
@@ -309,8 +271,8 @@ fn corrupt_last_in_sync_replica(
     cluster.kill(2);
     damage_largest_log(cluster, 2);
     let corrupt = cluster.start_with(2, flags);
-    until("it waits", || {
-        corrupt.log_output().contains("no other in-sync replica")
+    eventually_within(TIMEOUT, "it waits", || {
+        corrupt.log().contains("no other in-sync replica")
     });
     (corrupt, line.repeat(7))
 }
@@ -333,8 +295,8 @@ fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
         let cluster = TestCluster::new();
         let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options, flags);
         let _eligible = cluster.start(3);
-        until("it is repaired", || {
-            corrupt.log_output().contains("restored from another copy")
+        eventually_within(TIMEOUT, "it is repaired", || {
+            corrupt.log().contains("restored from another copy")
         });
         cluster.until_healthy();
         cluster.produce("orders", "after\n");
@@ -348,8 +310,8 @@ fn a_batch_that_is_corrupt_on_every_replica_is_the_only_loss() {
     let (first, records) = corrupt_last_in_sync_replica(&cluster, "", &[]);
     damage_largest_log(&cluster, 3);
     let second = cluster.start(3);
-    until("one is repaired", || {
-        (first.log_output() + &second.log_output()).contains("copying them from its leader")
+    eventually_within(TIMEOUT, "one is repaired", || {
+        (first.log() + &second.log()).contains("copying them from its leader")
     });
     cluster.produce("orders", "after\n");
     let (_, others) = records.split_once('\n').unwrap();
@@ -377,7 +339,9 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
         fs::remove_dir_all(data).unwrap();
         returned.push(cluster.start(u32::try_from(broker).unwrap()));
         cluster.until_healthy();
-        until("it votes again", || !voters(&cluster).contains("learner"));
+        eventually_within(TIMEOUT, "it votes again", || {
+            !voters(&cluster).contains("learner")
+        });
     }
     assert_eq!(cluster.read("orders"), "before\n");
 }
@@ -389,7 +353,7 @@ fn the_last_broker_stays_ready_after_the_others_were_stopped() {
         let pid = cluster.brokers[broker - 1]["pid"].to_string();
         assert!(Command::new("kill").arg(&pid).status().unwrap().success());
         let status = || fs::read_to_string(format!("/proc/{pid}/status"));
-        until("it has ended", || {
+        eventually_within(TIMEOUT, "it has ended", || {
             status().map_or(true, |it| it.contains("zombie"))
         });
     }

@@ -1,8 +1,9 @@
 //! Faults that leave all partitions with a leader and all replicas.
 
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 #[test]
 fn unwritable_dead_letters_are_unhealthy_until_their_topic_exists() {
@@ -22,9 +23,7 @@ fn unwritable_dead_letters_are_unhealthy_until_their_topic_exists() {
     }
     eventually("the console of another broker names the cause", || {
         let overview = cluster.api(1, "GET cluster", &Value::Null).1.to_string();
-        overview
-            .contains("jobs-0 on broker 2: a share group cannot write its dead letters")
-            .then_some(())
+        overview.contains("jobs-0 on broker 2: a share group cannot write its dead letters")
     });
     assert!(
         cluster

@@ -6,8 +6,9 @@ use std::time::Duration;
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_testkit::client;
+use millrace_testkit::poll::eventually;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 const TOPIC: &str = "orders";
 
@@ -110,19 +111,19 @@ fn consumers_read_from_a_follower_in_their_rack() {
     // A lagging follower serves no fetches and gets no redirects.
     cluster.signal(3, "-STOP");
     eventually("a stopped broker out of sync", || {
-        (cluster.partition(1, TOPIC).isr_nodes == [1, 2]).then_some(())
+        cluster.partition(1, TOPIC).isr_nodes == [1, 2]
     });
     cluster.signal(3, "-CONT");
     let kept = fetch(&cluster, 1, WITH_RACK, "rack-9", 0);
     assert_eq!(client::records(&kept).len(), 4);
     eventually("the follower back in its rack", || {
         let sent = fetch(&cluster, 1, WITH_RACK, "rack-3", 0);
-        (sent.preferred_read_replica == 3).then_some(())
+        sent.preferred_read_replica == 3
     });
     cluster.signal(3, "-KILL");
     eventually("the leader serving the rack of a dead broker", || {
         let served = fetch(&cluster, 1, WITH_RACK, "rack-3", 0);
-        (served.preferred_read_replica == -1 && !served.records.is_empty()).then_some(())
+        served.preferred_read_replica == -1 && !served.records.is_empty()
     });
     let dead = cluster.partition(1, TOPIC);
     assert_eq!(
@@ -151,13 +152,13 @@ fn batches_behind_a_refused_one_wait_for_it_when_the_broker_can_take_them_again(
     assert_eq!(send(known, 0), (ErrorCode::None, 0));
     cluster.signal(2, "-STOP");
     eventually("a stopped broker out of sync", || {
-        (cluster.partition(1, TOPIC).isr_nodes == [1]).then_some(())
+        cluster.partition(1, TOPIC).isr_nodes == [1]
     });
     let refused = (ErrorCode::NotEnoughReplicas, -1);
     assert_eq!((send(known, 1), send(unknown, 0)), (refused, refused));
     cluster.signal(2, "-CONT");
     eventually("the broker back in sync", || {
-        (cluster.partition(1, TOPIC).isr_nodes == [1, 2]).then_some(())
+        cluster.partition(1, TOPIC).isr_nodes == [1, 2]
     });
     // A pipelining client has sent these requests before it sees the rejection.
     assert_eq!((send(known, 2), send(unknown, 1)), (refused, refused));
@@ -186,7 +187,7 @@ fn the_native_consumer_reads_in_its_rack_and_falls_back() {
     );
     cluster.signal(2, "-KILL");
     eventually("a dead broker out of sync", || {
-        (cluster.partition(1, TOPIC).isr_nodes == [1, 3]).then_some(())
+        cluster.partition(1, TOPIC).isr_nodes == [1, 3]
     });
     produce("c");
     assert_eq!(consumer.line(), "c");
@@ -356,7 +357,7 @@ fn a_cluster_is_run_by_kafka_requests() {
         [[ErrorCode::None], [ErrorCode::ElectionNotNeeded]].contains(&elected.try_into().unwrap())
     );
     eventually("the preferred leader", || {
-        (cluster.partition(1, TOPIC).leader_id == 2).then_some(())
+        cluster.partition(1, TOPIC).leader_id == 2
     });
     let again = elect(&cluster, 0, Some(&[(TOPIC, 0), (TOPIC, 7), ("none", 0)]));
     let unknown = ErrorCode::UnknownTopicOrPartition;
@@ -375,16 +376,12 @@ fn a_cluster_is_run_by_kafka_requests() {
         reassign(&cluster, TOPIC, Some(&[2, 1]), true),
         ErrorCode::None
     );
-    eventually("the end of a move", || {
-        reassigning(&cluster).is_empty().then_some(())
-    });
+    eventually("the end of a move", || reassigning(&cluster).is_empty());
     assert_eq!(cluster.partition(3, TOPIC).replica_nodes, [2, 1]);
     assert_eq!(unregister(&cluster, 3), ErrorCode::InvalidRequest);
     assert_eq!(unregister(&cluster, 9), ErrorCode::BrokerIdNotRegistered);
     cluster.signal(3, "-KILL");
-    eventually("a dead broker fenced", || {
-        cluster.is_fenced(3).then_some(())
-    });
+    eventually("a dead broker fenced", || cluster.is_fenced(3));
     assert_eq!(
         reassign(&cluster, TOPIC, Some(&[2, 3]), true),
         ErrorCode::None
@@ -404,18 +401,15 @@ fn a_cluster_is_run_by_kafka_requests() {
         "it is a replica"
     );
     assert_eq!(reassign(&cluster, TOPIC, None, true), ErrorCode::None);
-    eventually("a move called back", || {
-        reassigning(&cluster).is_empty().then_some(())
-    });
+    eventually("a move called back", || reassigning(&cluster).is_empty());
     assert_eq!(unregister(&cluster, 3), ErrorCode::None);
     eventually("a broker that is gone", || {
         let known = cluster.brokers_known(1, true);
-        (known
+        known
             .iter()
             .map(|broker| broker.broker_id)
             .collect::<Vec<_>>()
-            == [1, 2])
-        .then_some(())
+            == [1, 2]
     });
 }
 

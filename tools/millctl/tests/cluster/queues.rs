@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use millrace_client::{Client, QueueOptions};
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 #[test]
 fn dead_letters_return_once_and_a_consumer_follows_the_leaders() {
@@ -46,7 +47,7 @@ fn dead_letters_return_once_and_a_consumer_follows_the_leaders() {
     assert_eq!(rejected.unwrap().lines().count(), 250);
     eventually("all dead letters", || {
         let records = &json(3, "queue list")[0]["records"];
-        (records["dead"] == 250 && records["pending_dead_letters"] == 0).then_some(())
+        records["dead"] == 250 && records["pending_dead_letters"] == 0
     });
     assert_eq!(
         json(2, "queue dead-letters workers --count 999")

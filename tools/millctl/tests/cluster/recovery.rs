@@ -8,9 +8,10 @@ use millrace_kafka::FetchRequest;
 use millrace_model::{FRAME_HEADER_LEN, FrameHeader};
 use millrace_storage::read_only::id_of_directory;
 use millrace_testkit::client;
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 const RECORDS: usize = 6;
 
@@ -87,7 +88,7 @@ fn a_recovered_cluster_takes_its_object_store_over() {
                 .args(["-rq", word])
                 .arg(store.path())
                 .status();
-            found.unwrap().success().then_some(())
+            found.unwrap().success()
         });
     };
     cluster.run(1, create, "").unwrap();
@@ -199,23 +200,20 @@ fn a_waiting_leader_remembers_its_loss_across_a_restart() {
         cluster.run(1, "produce orders", value).unwrap();
     }
     cluster.signal(2, "-STOP");
-    eventually("the fencing", || cluster.is_fenced(2).then_some(()));
+    eventually("the fencing", || cluster.is_fenced(2));
     cluster.stop(1);
     fs::remove_dir_all(&logs).unwrap();
     fs::rename(&older, &logs).unwrap();
     cluster.start_missing();
     eventually("the election", || {
         let report = cluster.api(1, "GET cluster", &Value::Null).1.to_string();
-        report.contains("waits to compare").then_some(())
+        report.contains("waits to compare")
     });
     cluster.restart(1);
     let accept = "topic alter orders --config unclean.leader.election.enable=true";
     eventually("the new setting", || cluster.run(1, accept, "").ok());
     eventually("the report of the loss", || {
-        cluster
-            .log(1)
-            .contains("no available replica had them")
-            .then_some(())
+        cluster.log(1).contains("no available replica had them")
     });
 
     // Without a follower, the leader cannot tell which of its records are committed.
@@ -286,7 +284,7 @@ fn records_that_an_unclean_election_drops_are_exported_and_purged() {
     cluster.signal(1, "-STOP");
     cluster.start_missing();
     eventually("the election", || {
-        (cluster.partition(2, "orders").leader_id == 2).then_some(())
+        cluster.partition(2, "orders").leader_id == 2
     });
     cluster.run(2, "produce orders", "c").unwrap();
     cluster.signal(1, "-CONT");

@@ -3,8 +3,9 @@
 
 use millrace_kafka::*;
 use millrace_testkit::client;
+use millrace_testkit::poll::eventually;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 const PARTITIONS: i32 = 30;
 const REQUESTS: i32 = 20;
@@ -40,7 +41,7 @@ fn followers_that_read_from_the_device_do_not_block_each_other() {
         let batches = (0..PARTITIONS).map(|partition| (partition, Some(client::batch(&["a"]))));
         let request = client::produce_request(-1, "wide", batches);
         let codes = error_codes(kafka.call(client::PRODUCE, request));
-        codes.iter().all(|code| *code == 0).then_some(())
+        codes.iter().all(|code| *code == 0)
     });
 
     let batch = client::batch(&[&"x".repeat(50_000)]);

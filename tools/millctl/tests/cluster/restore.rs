@@ -3,9 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 use crate::support::TestBroker;
 
 fn parse(text: &str) -> Value {
@@ -74,13 +75,10 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
     let on_single = |words: &str| single.run(&Vec::from_iter(words.split(' ')), b"x\n");
     let stderr = |words: &str| String::from_utf8(on_single(words).stderr).unwrap();
     eventually("the descriptor", || {
-        on_single("storage attach t --source old")
-            .status
-            .success()
-            .then_some(())
+        on_single("storage attach t --source old").status.success()
     });
     eventually("the upload", || {
-        (on_single("consume t").stdout == b"first\nsecond\n").then_some(())
+        on_single("consume t").stdout == b"first\nsecond\n"
     });
     let refusal = stderr("produce t --json");
     assert!(refusal.contains("read-only"), "{refusal}");
@@ -108,16 +106,14 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
     old.stop(2);
     old.restart(3);
     eventually("all records", || {
-        consumed(&old, "consume t").contains("third").then_some(())
+        consumed(&old, "consume t").contains("third")
     });
     for group in ["a", "b", "c"] {
         consumed(&old, &format!("consume t --group {group} --count 1"));
     }
 
     eventually("the snapshot of the users", || {
-        stderr("storage restore-cluster")
-            .contains("has users")
-            .then_some(())
+        stderr("storage restore-cluster").contains("has users")
     });
     single.ok(
         &["user", "create", "admin", "--password-file", "-"],
@@ -134,7 +130,7 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
         parse(&String::from_utf8(single.ok(&[&words, flags].concat(), b"")).unwrap())
     };
     eventually("the snapshots of the groups", || {
-        (restore(&[])["cluster"]["groups"] == 3).then_some(())
+        restore(&[])["cluster"]["groups"] == 3
     });
     drop(old);
     let report = restore(&["--yes"]);
@@ -185,10 +181,10 @@ fn a_restored_topic_is_not_checked_against_its_former_high_watermark() {
     ]);
     eventually("the descriptor", || {
         let attached = reader.run(&["storage", "attach", "t", "--source", "old"], b"");
-        attached.status.success().then_some(())
+        attached.status.success()
     });
     eventually("the upload", || {
-        (reader.run(&["consume", "t"], b"").stdout == b"a\nb\n").then_some(())
+        reader.run(&["consume", "t"], b"").stdout == b"a\nb\n"
     });
     broker.stop();
     broker.start_again();
@@ -219,7 +215,7 @@ fn a_topic_is_restored_while_a_broker_is_silent() {
         eventually("the upload", || {
             let mut grep = std::process::Command::new("grep");
             let found = grep.args(["-rq", &word]).arg(store.path()).status();
-            found.unwrap().success().then_some(())
+            found.unwrap().success()
         });
     }
     cluster.run(1, "topic delete t", "").unwrap();

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::{MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millctl::cluster::local::{LocalCluster, Ports};
 use millrace_kafka::{
@@ -16,25 +16,14 @@ use millrace_kafka::{
     MetadataResponsePartition, Response,
 };
 use millrace_testkit::client::{Kafka, metadata};
+use millrace_testkit::poll::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{ONE_AT_A_TIME, support};
 
-/// The test timeout.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Retries `attempt` until it returns a value.
-pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let started_at = Instant::now();
-    loop {
-        if let Some(done) = attempt() {
-            return done;
-        }
-        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
+/// The timeout of HTTP requests, and of waits that a transaction timeout must not end.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Broker {
     pid: String,
@@ -160,7 +149,7 @@ impl Cluster {
         self.signal(broker, "-TERM");
         let program = format!("/proc/{}/exe", self.broker(broker).pid);
         eventually("the end of a broker", || {
-            Path::new(&program).read_link().is_err().then_some(())
+            Path::new(&program).read_link().is_err()
         });
     }
 
@@ -231,7 +220,7 @@ impl Cluster {
         for broker in 1..=self.brokers.len() {
             eventually("a new topic in sync", || {
                 let in_sync = self.partition(broker, topic).isr_nodes.len();
-                (in_sync == replicas.len()).then_some(())
+                in_sync == replicas.len()
             });
         }
     }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use millctl::cluster::certificates::{Authority, Terms};
 use millrace_kafka::{DescribeClusterRequest, Response};
 use millrace_model::BrokerId;
+use millrace_testkit::poll::eventually;
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 
 /// Longer than the login timeout, which must not apply to idle inter-broker connections.
 const IDLE_SECONDS: u64 = 12;
@@ -39,9 +40,7 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
         ("bootstrap.user.file", &format!("{admin:?}")),
     ]);
     let all_know_all = || (1..=3).all(|broker| brokers_known(&cluster, broker) == 3);
-    eventually("an administrator who logs in", || {
-        all_know_all().then_some(())
-    });
+    eventually("an administrator who logs in", all_know_all);
     let logs = || [1, 2, 3].map(|broker| cluster.log(broker));
     // Wait for the startup messages.
     std::thread::sleep(Duration::from_secs(1));
@@ -119,5 +118,5 @@ fn take_up(cluster: &Cluster, broker: usize) {
     };
     let before = taken();
     cluster.signal(broker, "-HUP");
-    eventually("new certificates", || (taken() > before).then_some(()));
+    eventually("new certificates", || taken() > before);
 }

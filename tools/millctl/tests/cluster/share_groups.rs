@@ -4,9 +4,10 @@
 use millrace_kafka::*;
 use millrace_model::ErrorCode;
 use millrace_testkit::client::batch;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::share_group::{describe, join, offsets, reset};
 
-use super::rig::{Cluster, eventually};
+use super::rig::Cluster;
 use super::transactions::{GROUP, coordinator, names_at};
 
 const LEADER: usize = 2;

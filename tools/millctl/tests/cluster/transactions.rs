@@ -3,11 +3,12 @@
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 use millrace_testkit::client::{self, Kafka};
+use millrace_testkit::poll::eventually_within;
 use millrace_testkit::transactional_producer::{
     COMMITTED, Flow, Producer, UNCOMMITTED, end_for, try_seen,
 };
 
-use super::rig::{Cluster, eventually};
+use super::rig::{Cluster, TIMEOUT};
 
 pub(super) const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -40,7 +41,7 @@ pub(super) fn names_at(
 ) -> Vec<String> {
     let names = (0..200).map(|number| format!("name-{number}"));
     let is_there = |name: &String| {
-        let found = eventually("a coordinator", || {
+        let found = eventually_within(TIMEOUT, "a coordinator", || {
             coordinator(cluster, broker, key_type, name)
         });
         found == broker
@@ -117,7 +118,7 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
         (cluster.connect(1), cluster.connect(1), cluster.connect(1));
 
     cluster.signal(1, "-STOP");
-    let new_leader = eventually("another leader", || {
+    let new_leader = eventually_within(TIMEOUT, "another leader", || {
         let leader = usize::try_from(cluster.partition(2, "t").leader_id).ok()?;
         (leader > 1).then_some(leader)
     });
@@ -127,17 +128,17 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
         assert_eq!(stored.error_code, 0);
     }
     let moved = |key_type, key| {
-        eventually("another coordinator", || {
+        eventually_within(TIMEOUT, "another coordinator", || {
             coordinator(&cluster, 2, key_type, key).filter(|broker| *broker > 1)
         })
     };
     let mut kafka = cluster.connect(moved(GROUP, &group));
-    eventually("a commit at the new coordinator", || {
-        (commit(&mut kafka, &group, "t", 2) == ErrorCode::None).then_some(())
+    eventually_within(TIMEOUT, "a commit at the new coordinator", || {
+        commit(&mut kafka, &group, "t", 2) == ErrorCode::None
     });
     let mut kafka = cluster.connect(moved(TRANSACTION, &id));
-    eventually("an end at the new coordinator", || {
-        (producer.end(&mut kafka, false) == ErrorCode::None).then_some(())
+    eventually_within(TIMEOUT, "an end at the new coordinator", || {
+        producer.end(&mut kafka, false) == ErrorCode::None
     });
 
     offsets_client.send(8, stable_offsets(&group));
@@ -172,7 +173,7 @@ fn a_replaced_coordinator_without_transactions_returns_no_stale_offset() {
     let mut old = cluster.connect(1);
     assert_eq!(commit(&mut old, &group, "t", 1), ErrorCode::None);
     cluster.signal(1, "-STOP");
-    eventually("a commit at another coordinator", || {
+    eventually_within(TIMEOUT, "a commit at another coordinator", || {
         let new = coordinator(&cluster, 2, GROUP, &group).filter(|broker| *broker > 1)?;
         (commit(&mut cluster.connect(new), &group, "t", 2) == ErrorCode::None).then_some(())
     });
@@ -207,15 +208,15 @@ fn a_partition_that_is_slow_holds_back_no_other_transaction() {
     for producer in &mut producers {
         assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     }
-    eventually("the end of the fast one", || {
-        (end_for(&mut kafka, "fast", COMMITTED) == 2).then_some(())
+    eventually_within(TIMEOUT, "the end of the fast one", || {
+        end_for(&mut kafka, "fast", COMMITTED) == 2
     });
     assert_eq!(end_for(&mut kafka, "slow", COMMITTED), 0);
     cluster.signal(3, "-CONT");
-    eventually("the end of the others", || {
+    eventually_within(TIMEOUT, "the end of the others", || {
         // If their coordinator's log moves meanwhile, the next one may write a marker again.
         let end = end_for(&mut kafka, "slow", COMMITTED);
-        (end >= 6 && end == end_for(&mut kafka, "slow", UNCOMMITTED)).then_some(())
+        end >= 6 && end == end_for(&mut kafka, "slow", UNCOMMITTED)
     });
 }
 
@@ -242,7 +243,7 @@ fn a_commit_counts_everywhere_although_its_coordinator_dies() {
     cluster.signal(1, "-KILL");
     for (topic, _) in &topics {
         for broker in [2, 3] {
-            eventually("the end of both in each replica", || {
+            eventually_within(TIMEOUT, "the end of both in each replica", || {
                 let mut kafka = cluster.connect(broker);
                 let seen = try_seen(&mut kafka, topic, COMMITTED).ok()?;
                 assert!(!seen.contains(&"lost".to_owned()));

@@ -3,13 +3,14 @@
 #![allow(dead_code, reason = "each test uses its part")]
 
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 
 use millctl::broker::{BrokerCommand, BrokerProcess, build_binary};
 use millrace_client::{ConnectOptions, Trust};
+use millrace_testkit::poll::eventually;
+use millrace_testkit::ports::free_address;
 use tempfile::TempDir;
 
 /// Returns the broker binary, which is built once per test program.
@@ -22,11 +23,10 @@ pub(crate) fn broker_bin() -> PathBuf {
 pub(crate) fn kill(pid: &str) {
     let sent = Command::new("kill").args(["-KILL", pid]).status();
     assert!(sent.unwrap().success());
-    while let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status"))
-        && !(status.contains("State:\tZ") && status.contains("Threads:\t1\n"))
-    {
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+    eventually("the end of a killed process", || {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
+        status.is_none_or(|it| it.contains("State:\tZ") && it.contains("Threads:\t1\n"))
+    });
 }
 
 /// A broker owned by one test.
@@ -47,7 +47,7 @@ impl TestBroker {
         let command = BrokerCommand {
             bin: broker_bin(),
             data_dir: dir.path().join("data"),
-            quic: SocketAddr::from(([127, 0, 0, 1], 0)),
+            quic: free_address(),
             log_file: dir.path().join("broker.log"),
             args: ["--http", "127.0.0.1:0", "--kafka", "none"]
                 .iter()
@@ -75,8 +75,7 @@ impl TestBroker {
             .enable_all()
             .build()
             .unwrap();
-        let (process, address) = runtime.block_on(self.command.start())?;
-        self.command.quic = address;
+        let (process, _) = runtime.block_on(self.command.start())?;
         self.process = Some(process);
         Ok(())
     }

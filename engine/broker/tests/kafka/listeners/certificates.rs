@@ -12,11 +12,12 @@ use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
 use millrace_net::tls::{ClientAuth, KeySource};
 use millrace_testkit::certificates::{Authority, Files, Until};
+use millrace_testkit::poll::eventually;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use super::{connect, eventually, is_served, listener, start};
+use super::{connect, is_served, listener, start};
 use crate::metrics::metrics;
 use crate::rig::Rig;
 

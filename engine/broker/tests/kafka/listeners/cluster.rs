@@ -11,9 +11,10 @@ use millrace_kafka::{
     FindCoordinatorRequest, MetadataRequest, Response,
 };
 use millrace_model::{BrokerId, ClusterId, ErrorCode};
+use millrace_testkit::poll::eventually;
 use millrace_testkit::ports::free_port;
 
-use super::{Address, advertised, brokers, connect, eventually};
+use super::{Address, advertised, brokers, connect};
 use crate::client::{
     FETCH, Kafka, batch, fetch_request, fetched, metadata, produce_request, produced,
 };

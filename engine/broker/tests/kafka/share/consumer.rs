@@ -4,9 +4,9 @@
 use millrace_engine::config::Config;
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, TopicId};
+use millrace_testkit::poll::eventually;
 
 use crate::client::{Kafka, batch};
-use crate::listeners::eventually;
 use crate::logins::connect;
 use crate::rig::Rig;
 

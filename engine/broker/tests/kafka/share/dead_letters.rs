@@ -3,12 +3,12 @@
 use millrace_client::Client;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
 use millrace_testkit::delays::append;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{UNCOMMITTED, end_for};
 
 use super::consumer::*;
 use crate::client::{PRODUCE, keyed, only, produce_request};
 use crate::listeners::cluster::start_three;
-use crate::listeners::eventually;
 use crate::logins::connect;
 use crate::rig::{Rig, consume_all, texts};
 

@@ -2,10 +2,10 @@
 
 use millrace_kafka::ShareFetchRequest;
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually;
 
 use super::consumer::*;
 use crate::client::batch;
-use crate::listeners::eventually;
 use crate::logins::connect;
 use crate::metrics::metric;
 use crate::rig::Rig;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use millrace_client::QueueOptions;
 use millrace_kafka::{ShareFetchRequest, ShareForgottenTopic};
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually;
 use tokio::time::timeout;
 
 use super::consumer::*;
-use crate::listeners::eventually;
 use crate::metrics::metric;
 
 fn fetch_error(consumer: &mut ShareConsumer, epoch: i32) -> ErrorCode {

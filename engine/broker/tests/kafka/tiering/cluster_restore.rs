@@ -73,7 +73,7 @@ fn the_store_of_another_cluster_is_refused_and_unchanged() {
     let store = abandoned_store();
     let before = objects(&store, "");
     let other = store.broker();
-    wait_until("the refusal", || {
+    eventually("the refusal", || {
         match try_create(&mut connect(&other), "t", 1, &TIERED) {
             Err((code, why)) => {
                 code == ErrorCode::InvalidConfig && why.contains("belongs to another cluster")
@@ -131,7 +131,7 @@ fn an_interrupted_restore_continues_with_its_original_end_offsets() {
     let mut rig = interrupted_restore(&store);
     rig.shut_down();
     rig.start_again();
-    wait_until("the leader", || {
+    eventually("the leader", || {
         offset(&mut connect(&rig), "t", 0, LATEST) == 40
     });
     fill(&mut connect(&rig), "t", 0, 40..60);
@@ -168,7 +168,7 @@ fn topics_newer_than_the_snapshot_are_found_and_omitted_ones_are_restored_later(
     let [_, later, deleted, damaged] =
         ["t", "later", "deleted", "damaged"].map(|name| uploaded_topic(&old, name, 4));
     delete(&old, "deleted");
-    wait_until("the tombstones", || {
+    eventually("the tombstones", || {
         stored_topic(&old, &deleted)["purge_at_ms"].is_number()
     });
     drop(old);
@@ -329,7 +329,7 @@ fn a_restore_waits_for_the_store() {
     assert_eq!(report["state"], "running");
     store.end_outage();
     let request = format!("GET storage/restore?job={}", report["job"]);
-    wait_until("the restore", || {
+    eventually("the restore", || {
         api(&rig, &request, "").unwrap()["state"] == "done"
     });
     assert_filled(&mut connect(&rig), "t", 0, 0..40);

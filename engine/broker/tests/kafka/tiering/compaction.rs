@@ -1,8 +1,9 @@
 //! The partitions of a shard take turns to compact their objects.
 
 use millrace_model::{BatchBuilder, BatchSpec, Timestamp};
+use millrace_testkit::poll::eventually;
 
-use super::{Store, connect, create, records, value, wait_until};
+use super::{Store, connect, create, records, value};
 
 const PARTITIONS: i32 = 6;
 const RECORDS: u64 = 40;
@@ -35,7 +36,7 @@ fn every_partition_keeps_only_the_latest_record_of_a_key() {
         }
     }
     for partition in 0..PARTITIONS {
-        wait_until("compaction", || {
+        eventually("compaction", || {
             records(&kafka.fetch("table", partition, 0)) == [(RECORDS - 1, value(RECORDS - 1))]
         });
     }

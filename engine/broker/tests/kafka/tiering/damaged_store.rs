@@ -54,6 +54,6 @@ fn intact_records_are_served_beside_an_unreadable_head_and_a_missing_last_object
     fill(&mut kafka, "t", 0, 40..44);
     assert_eq!(offset(&mut kafka, "t", 1, LATEST), -1);
     fs::write(store.path().join(key), head).unwrap();
-    wait_until("the leader", || offset(&mut kafka, "t", 1, LATEST) == 40);
+    eventually("the leader", || offset(&mut kafka, "t", 1, LATEST) == 40);
     assert_filled(&mut kafka, "t", 1, 0..40);
 }

@@ -21,7 +21,7 @@ fn a_topic_deleted_during_an_outage_is_purged_later_and_its_successor_is_untouch
     store.end_outage();
     assert!(objects(&store, &old).len() > 2);
     rig.start_again();
-    wait_until("the purge", || {
+    eventually("the purge", || {
         objects(&store, &old).is_empty() && stored_topic(&rig, &old).is_null()
     });
     assert_refused(
@@ -40,7 +40,7 @@ fn a_deleted_topic_is_restored_and_keeps_new_records_over_a_restart() {
     let mut rig = store.broker();
     let id = uploaded_topic(&rig, "t", 40);
     delete(&rig, "t");
-    wait_until("the tombstones", || {
+    eventually("the tombstones", || {
         stored_topic(&rig, &id)["purge_at_ms"].is_number()
     });
     let report = restore(&rig, "topic", &json!({"topic": "t"})).unwrap();

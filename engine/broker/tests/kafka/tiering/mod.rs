@@ -23,7 +23,7 @@ use millrace_kafka::{
     ListOffsetsRequest, ListOffsetsTopic, Response,
 };
 use millrace_model::ErrorCode;
-use millrace_testkit::delays::wait_until;
+use millrace_testkit::poll::eventually;
 
 use crate::client::{Kafka, batch, records};
 use crate::logins::connect;
@@ -253,7 +253,7 @@ fn fill(kafka: &mut Kafka, topic: &str, partition: i32, offsets: Range<u64>) {
 /// Checks that a consumer receives the records of [`fill`] once and in order.
 fn assert_filled(kafka: &mut Kafka, topic: &str, partition: i32, offsets: Range<u64>) {
     let mut next = offsets.start;
-    wait_until("all records", || {
+    eventually("all records", || {
         let data = kafka.fetch(topic, partition, next as i64);
         assert_eq!(data.error_code, 0, "at offset {next}");
         for record in records(&data)
@@ -270,14 +270,14 @@ fn assert_filled(kafka: &mut Kafka, topic: &str, partition: i32, offsets: Range<
 /// Waits until the store has all records of a partition.
 fn wait_uploaded(kafka: &mut Kafka, topic: &str, partition: i32) {
     let end = offset(kafka, topic, partition, LATEST);
-    wait_until("the upload", || {
+    eventually("the upload", || {
         offset(kafka, topic, partition, LATEST_TIERED) + 1 >= end
     });
 }
 
 /// Waits until the records below an offset have left the disk.
 fn wait_evicted(kafka: &mut Kafka, topic: &str, partition: i32, below: i64) {
-    wait_until("the eviction", || {
+    eventually("the eviction", || {
         offset(kafka, topic, partition, EARLIEST_LOCAL) >= below
     });
 }

@@ -42,7 +42,7 @@ fn the_log_continues_after_the_uploaded_records() {
         let (mut rig, end) = (rolled_back(&store, later_starts), 8 * later_starts + 8);
         rig.start_again();
         let mut kafka = connect(&rig);
-        wait_until("the leader", || {
+        eventually("the leader", || {
             offset(&mut kafka, "t", 0, LATEST) == end as i64
         });
         fill(&mut kafka, "t", 0, end..60);
@@ -62,7 +62,7 @@ fn records_that_reuse_uploaded_offsets_during_an_outage_stay_on_the_disk() {
     store.end_outage();
     for _ in 0..2 {
         let mut kafka = connect(&rig);
-        wait_until("a rejection", || {
+        eventually("a rejection", || {
             let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
             only(kafka.call(PRODUCE, request)).error_code == ErrorCode::KafkaStorageError as i16
         });

@@ -17,7 +17,7 @@ fn attached(store: &Store) -> Rig {
         r#"{"topic": "t", "source": "other"}"#,
     );
     let kafka = &mut connect(&rig);
-    wait_until("the topic", || offset(kafka, "t", 0, LATEST) >= 0);
+    eventually("the topic", || offset(kafka, "t", 0, LATEST) >= 0);
     rig
 }
 
@@ -43,7 +43,7 @@ async fn all_readers_follow_the_owner_and_write_nothing() {
     fill(writer, "t", 0, 80..100);
     assert_filled(kafka, "t", 0, 92..100);
     queue_worker::delete_records(writer, 20);
-    wait_until("the log start", || offset(kafka, "t", 0, EARLIEST) == 20);
+    eventually("the log start", || offset(kafka, "t", 0, EARLIEST) == 20);
     assert_eq!(
         kafka.fetch("t", 0, 0).error_code,
         ErrorCode::OffsetOutOfRange as i16
@@ -114,7 +114,7 @@ fn cached_values_disappear_when_the_owner_compacts_them() {
     let kafka = &mut connect(&rig);
     let mut values = |end| {
         let (mut next, mut values) = (0, Vec::new());
-        wait_until("all records", || {
+        eventually("all records", || {
             let data = kafka.fetch("t", 0, next as i64);
             assert_eq!(data.error_code, 0);
             if !data.records.is_empty() {
@@ -128,5 +128,5 @@ fn cached_values_disappear_when_the_owner_compacts_them() {
     assert_eq!(values(2), ["deleted", "old"]);
     write("a", None);
     write("b", Some("new"));
-    wait_until("the compaction", || values(4) == ["new"]);
+    eventually("the compaction", || values(4) == ["new"]);
 }

@@ -244,7 +244,7 @@ fn the_console_shows_remote_records_their_timeline_and_their_age() {
         browsed(&rig, "from=oldest&limit=200"),
         Vec::from_iter(0..200)
     );
-    wait_until("the timeline", || {
+    eventually("the timeline", || {
         let timeline = api(&rig, "topics/t/timeline?from=3h", "");
         let bars = timeline["records"]
             .as_array()
@@ -255,7 +255,7 @@ fn the_console_shows_remote_records_their_timeline_and_their_age() {
     });
     let mut group = millrace_testkit::group_client::Kafka::connect(rig.broker().kafka().unwrap());
     group.commit("g", "t", &[(0, 4)]);
-    wait_until("the group's age", || {
+    eventually("the group's age", || {
         api(&rig, "groups", "")["groups"][0]["behind_ms"].as_i64() > Some(3_500_000)
     });
     let latency = api(&rig, "latency?window=start", "");
@@ -286,7 +286,7 @@ fn a_damaged_block_is_reported_with_its_key_and_the_others_are_served() {
     object[50 << 12] ^= 1;
     fs::write(store.path().join(&key), object).unwrap();
     assert_filled(kafka, "t", 0, 0..32);
-    wait_until("the error", || {
+    eventually("the error", || {
         kafka.fetch("t", 0, 48).error_code == ErrorCode::KafkaStorageError as i16
     });
     let problem = api(&rig, "topics/t/records/0/48", "").to_string();

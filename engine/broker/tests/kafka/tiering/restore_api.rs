@@ -88,7 +88,7 @@ pub(super) fn objects(store: &Store, part: &str) -> Vec<(String, Vec<u8>)> {
 
 /// Waits until one of these [`objects`] contains `text`.
 pub(super) fn wait_stored(store: &Store, part: &str, text: &str) {
-    wait_until(text, || {
+    eventually(text, || {
         objects(store, part)
             .iter()
             .any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(text))

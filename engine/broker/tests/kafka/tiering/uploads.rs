@@ -37,7 +37,7 @@ fn retention_by_size_counts_each_record_once() {
     wait_evicted(&mut kafka, "t", 0, 120);
     // This is the size of about 100 records, and an object has at most 12.
     alter(&mut kafka, "t", &[("retention.bytes", "420000")]).unwrap();
-    wait_until("the expiry", || offset(&mut kafka, "t", 0, EARLIEST) > 80);
+    eventually("the expiry", || offset(&mut kafka, "t", 0, EARLIEST) > 80);
     assert_filled(&mut kafka, "t", 0, 100..200);
 }
 
@@ -55,19 +55,19 @@ fn a_full_disk_rejects_only_topics_with_a_backlog_until_the_store_returns() {
         end += u64::from(code == ErrorCode::None);
         code
     };
-    wait_until("an early eviction", || {
+    eventually("an early eviction", || {
         append(&mut kafka);
         offset(&mut kafka, "t", 0, EARLIEST_LOCAL) > 0
     });
     wait_uploaded(&mut kafka, "t", 0);
 
     store.begin_outage();
-    wait_until("a rejection", || {
+    eventually("a rejection", || {
         append(&mut kafka) == ErrorCode::KafkaStorageError
     });
     fill(&mut kafka, "plain", 0, 0..4);
     store.end_outage();
-    wait_until("an append", || append(&mut kafka) == ErrorCode::None);
+    eventually("an append", || append(&mut kafka) == ErrorCode::None);
     wait_uploaded(&mut kafka, "t", 0);
     assert_filled(&mut kafka, "t", 0, 0..end);
 }
@@ -88,7 +88,7 @@ fn the_copy_quota_holds_uploads_back_until_it_is_removed() {
             .filter(|key| key.ends_with(".data"))
             .count()
     };
-    wait_until("the first object", || objects() > 0);
+    eventually("the first object", || objects() > 0);
     fill(&mut kafka, "t", 0, 100..200);
     assert_eq!(objects(), 1);
     alter_brokers(&mut kafka, &[(QUOTA, "")]).unwrap();

@@ -4,8 +4,9 @@ use millrace_kafka::{
     DeleteTopicState, DeleteTopicsRequest, FeatureUpdateKey, Response, UpdateFeaturesRequest,
 };
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
-use super::ends::wait_until;
+use super::ends::TIMEOUT;
 use super::producer::{COMMITTED, Flow, Producer, end_for};
 use crate::client::{Kafka, batch};
 use crate::rig::Rig;
@@ -48,7 +49,9 @@ fn a_topic_that_is_deleted_in_a_transaction_does_not_keep_it_from_ending() {
                 kafka.topic(&goes);
             }
             assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
-            wait_until(&mut || end_for(&mut kafka, &stays, COMMITTED) == 2);
+            eventually_within(TIMEOUT, "the last stable offset", || {
+                end_for(&mut kafka, &stays, COMMITTED) == 2
+            });
             if !is_made_again {
                 kafka.topic(&goes);
             }
@@ -103,7 +106,9 @@ fn the_level_goes_up_and_down_under_producers_of_both_flows() {
             assert_eq!(producer.end(&mut kafka, round % 4 > 0), ErrorCode::None);
         }
     }
-    wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == end_for(&mut kafka, "t", 0));
+    eventually_within(TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", COMMITTED) == end_for(&mut kafka, "t", 0)
+    });
     // A client that switches transaction versions first requests a new epoch.
     for mut producer in producers {
         let other = match producer.flow {
@@ -139,5 +144,7 @@ fn a_transaction_ends_on_added_partitions_without_writes() {
     assert_eq!(producer.produce(&mut kafka, "t", &["a"]), ErrorCode::None);
     assert_eq!(end_for(&mut kafka, "t", COMMITTED), 2, "two markers");
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
-    wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == 4);
+    eventually_within(TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", COMMITTED) == 4
+    });
 }

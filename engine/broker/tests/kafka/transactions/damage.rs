@@ -4,8 +4,9 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
-use super::ends::wait_until;
+use super::ends::TIMEOUT;
 use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, seen};
 use crate::client::Kafka;
 use crate::rig::Rig;
@@ -34,7 +35,9 @@ fn a_damaged_record_loses_only_its_content_and_producers_continue() {
         assert_eq!(producer.produce(&mut kafka, "t", &[value]), ErrorCode::None);
         assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     }
-    wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == 6);
+    eventually_within(TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", COMMITTED) == 6
+    });
     drop(kafka);
     rig.shut_down();
     let path = segment(&rig, id);
@@ -53,7 +56,7 @@ fn a_damaged_record_loses_only_its_content_and_producers_continue() {
     assert_eq!(producer.produce(&mut kafka, "t", &["d"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     // The marker of "c" is duplicated if the broker stopped before the coordinator recorded it.
-    wait_until(&mut || {
+    eventually_within(TIMEOUT, "the end of the transaction", || {
         let end = end_for(&mut kafka, "t", UNCOMMITTED);
         (8..=9).contains(&end) && end_for(&mut kafka, "t", COMMITTED) == end
     });

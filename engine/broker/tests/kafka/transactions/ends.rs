@@ -1,28 +1,21 @@
 //! Tests transactions that are ended by their producer, another producer or a timeout, including
 //! across restarts.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millrace_kafka::{
     DescribeTransactionsRequest, ListTransactionsRequest, Response, WritableTxnMarker,
     WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
 use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, init};
 use crate::client::Kafka;
 use crate::rig::Rig;
 
-/// The test timeout. Only a hang reaches it.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(super) fn wait_until(is_true: &mut dyn FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_true() {
-        assert!(began.elapsed() < TIMEOUT, "it does not come");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
+/// A longer wait could be ended by the timeout of a transaction.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_repeated_end_is_answered_as_the_first_was() {
@@ -57,7 +50,9 @@ fn taking_over_an_id_fences_its_producer_and_aborts_its_transaction() {
         let mut second = Producer::begin(&mut kafka, &id, flow);
         assert_eq!(second.pid, first.pid);
         assert!(second.epoch > first.epoch);
-        wait_until(&mut || end_for(&mut kafka, &topic, COMMITTED) == 2);
+        eventually_within(TIMEOUT, "the last stable offset", || {
+            end_for(&mut kafka, &topic, COMMITTED) == 2
+        });
         let late = first.batch(&["late"]);
         let code = first.send(&mut kafka, flow.produce_version(), &topic, late);
         assert_eq!(code, ErrorCode::InvalidProducerEpoch);
@@ -74,7 +69,9 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     kafka.topic("t");
     let mut producer = Producer::try_begin(&mut kafka, "id", Flow::Tv2, 100).unwrap();
     assert_eq!(producer.produce(&mut kafka, "t", &["a"]), ErrorCode::None);
-    wait_until(&mut || end_for(&mut kafka, "t", COMMITTED) == 2);
+    eventually_within(TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", COMMITTED) == 2
+    });
     let late = producer.batch(&["late"]);
     let code = producer.send(&mut kafka, 12, "t", late);
     assert_eq!(code, ErrorCode::InvalidProducerEpoch);
@@ -110,7 +107,7 @@ fn a_restart_leaves_open_transactions_open_and_ends_those_that_were_ending() {
     assert_eq!(open.produce(&mut kafka, "t", &["c"]), ErrorCode::None);
     assert_eq!(open.end(&mut kafka, true), ErrorCode::None);
     // The marker of the transaction that was ending may be duplicated.
-    wait_until(&mut || {
+    eventually_within(TIMEOUT, "the end of the transaction", || {
         let end = end_for(&mut kafka, "t", UNCOMMITTED);
         end >= 5 && end_for(&mut kafka, "t", COMMITTED) == end
     });

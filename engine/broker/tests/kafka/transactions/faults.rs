@@ -2,6 +2,7 @@
 
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
 use super::producer::{Flow, Producer, end_for};
 use crate::client::{Kafka, only, produce_request};
@@ -92,5 +93,7 @@ fn transactions_of_many_producers_share_a_partition() {
         assert_eq!(end_for(&mut kafka, "t", 1), 0);
         assert_eq!(producer.end(&mut kafka, at % 2 == 0), ErrorCode::None);
     }
-    super::ends::wait_until(&mut || end_for(&mut kafka, "t", 1) == 100);
+    eventually_within(super::ends::TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", 1) == 100
+    });
 }

@@ -1,7 +1,9 @@
 //! Tests the records visible at each isolation level.
 
 use millrace_model::ErrorCode;
+use millrace_testkit::poll::eventually_within;
 
+use super::ends::TIMEOUT;
 use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, read, seen};
 use crate::client::{Kafka, batch, batches};
 use crate::rig::Rig;
@@ -30,11 +32,15 @@ fn readers_of_committed_records_see_all_of_a_transaction_or_nothing() {
         assert_eq!(end_for(&mut kafka, &topic, UNCOMMITTED), 4);
 
         assert_eq!(one.end(&mut kafka, true), ErrorCode::None);
-        wait_until(|| end_for(&mut kafka, &topic, COMMITTED) == 2);
+        eventually_within(TIMEOUT, "the last stable offset", || {
+            end_for(&mut kafka, &topic, COMMITTED) == 2
+        });
         assert_eq!(seen(&mut kafka, &topic, COMMITTED), ["a", "b"]);
 
         assert_eq!(other.end(&mut kafka, false), ErrorCode::None);
-        wait_until(|| end_for(&mut kafka, &topic, COMMITTED) == 6);
+        eventually_within(TIMEOUT, "the last stable offset", || {
+            end_for(&mut kafka, &topic, COMMITTED) == 6
+        });
         assert_eq!(seen(&mut kafka, &topic, COMMITTED), ["a", "b", "plain"]);
         assert_eq!(
             seen(&mut kafka, &topic, UNCOMMITTED),
@@ -82,11 +88,9 @@ async fn native_consumers_see_what_is_committed() {
         assert_eq!(producer.end(&mut kafka, committed), ErrorCode::None);
     }
     kafka.produce("t", 0, batch(&["plain"]));
-    wait_until(|| end_for(&mut kafka, "t", COMMITTED) == 10);
+    eventually_within(TIMEOUT, "the last stable offset", || {
+        end_for(&mut kafka, "t", COMMITTED) == 10
+    });
     let seen = crate::rig::consume_all(&client, "t").await;
     assert_eq!(crate::rig::texts(&seen), ["a", "a", "c", "c", "plain"]);
-}
-
-fn wait_until(mut is_true: impl FnMut() -> bool) {
-    super::ends::wait_until(&mut is_true);
 }

@@ -10,16 +10,17 @@ use millrace_model::{
 };
 use millrace_testkit::client::{PRODUCE, metadata, only, produce_request};
 use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, delayed, visible};
+use millrace_testkit::poll::eventually;
+use millrace_testkit::process::BrokerProcess;
 use millrace_testkit::transactional_producer::{UNCOMMITTED, read};
 
 use super::{Node, connect, nodes, partition, start_from_properties, voters};
-use crate::process::{Process, eventually};
 
 /// Makes a mover write a run after each MiB of input.
 const SMALL_MEMORY: &str = "shard.memory.bytes=4MiB\n";
 
 struct Cluster {
-    brokers: [Process; 3],
+    brokers: [BrokerProcess; 3],
     nodes: [Node; 3],
     leader: usize,
     sequence: i32,
@@ -36,11 +37,11 @@ impl Cluster {
             .each_ref()
             .map(|it| start_from_properties(it, &voters(&nodes), properties));
         for broker in &mut brokers {
-            broker.ready();
+            broker.wait_for_ready();
         }
         eventually("three brokers", || {
             let response = metadata(connect(&nodes[0]).call(12, MetadataRequest::default()));
-            (response.brokers.len() == 3).then_some(())
+            response.brokers.len() == 3
         });
         create(&mut connect(&nodes[0]), settings);
         let leader = partition(&nodes[0], 3).leader_id as usize - 1;
@@ -58,7 +59,7 @@ impl Cluster {
 
     fn kill_leader(&mut self) {
         let killed = self.leader;
-        self.brokers[killed].signal("KILL");
+        self.brokers[killed].kill();
         self.leader = eventually("a new leader", || {
             let leader = partition(&self.nodes[(killed + 1) % 3], 2).leader_id as usize - 1;
             (leader != killed).then_some(leader)
@@ -90,15 +91,14 @@ impl Cluster {
     }
 
     fn kill_follower(&mut self, broker: usize) {
-        self.brokers[broker].signal("KILL");
-        self.brokers[broker].exit_code();
+        self.brokers[broker].kill();
         partition(self.leader(), 1);
     }
 
     fn start_follower(&mut self, broker: usize) {
         self.brokers[broker] =
             start_from_properties(&self.nodes[broker], &voters(&self.nodes), SMALL_MEMORY);
-        self.brokers[broker].ready();
+        self.brokers[broker].wait_for_ready();
         partition(self.leader(), 2);
     }
 
@@ -174,7 +174,7 @@ fn a_burst_is_delivered_once_although_its_leader_dies() {
     }
     let mut kafka = connect(cluster.leader());
     eventually("the first delivery", || {
-        (read(&mut kafka, TOPIC, 0, UNCOMMITTED).high_watermark > 0).then_some(())
+        read(&mut kafka, TOPIC, 0, UNCOMMITTED).high_watermark > 0
     });
     cluster.kill_leader();
     assert!(cluster.all(values.len()) == values);
@@ -193,7 +193,7 @@ fn absent_added_and_wiped_replicas_recognize_a_resent_batch_that_was_deleted() {
     for _ in 0..8 {
         last_ticket = cluster.produce(&delayed([("x".repeat(600_000), 0)]));
     }
-    eventually("the deletion", || cluster.is_trimmed().then_some(()));
+    eventually("the deletion", || cluster.is_trimmed());
 
     cluster.start_follower(absent);
     cluster.reassign(&[absent]);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use millrace_kafka::MetadataRequest;
 use millrace_testkit::client::metadata;
+use millrace_testkit::poll::eventually;
 use millrace_testkit::queue_worker::*;
 
 use super::{Node, connect, nodes, partition, start_from_properties, voters};
@@ -21,15 +22,14 @@ fn verdicts_backoff_and_pending_dead_letters_survive_a_failover() {
     };
     let mut brokers = nodes.each_ref().map(start);
     for broker in &mut brokers {
-        broker.ready();
+        broker.wait_for_ready();
     }
     let mut kafka = connect(&nodes[0]);
-    until(|| {
-        (metadata(kafka.call(12, MetadataRequest::default()))
+    eventually("three brokers", || {
+        metadata(kafka.call(12, MetadataRequest::default()))
             .brokers
             .len()
-            == 3)
-            .then_some(())
+            == 3
     });
     create_topic(&mut kafka, "t", &[1, 2, 3], &[]);
     assert_eq!(partition(&nodes[0], 3).leader_id, 1);
@@ -49,9 +49,11 @@ fn verdicts_backoff_and_pending_dead_letters_survive_a_failover() {
     assert_eq!(a.take(), [(9..10, 2)]);
     let not_before = SystemTime::now() + Duration::from_millis(1999);
     a.ack(9..10, RELEASE).unwrap();
-    brokers[0].signal("KILL");
+    brokers[0].kill();
 
-    let leader = until(|| Some(partition(&nodes[1], 2).leader_id).filter(|it| *it != 1));
+    let leader = eventually("a new leader", || {
+        Some(partition(&nodes[1], 2).leader_id).filter(|it| *it != 1)
+    });
     let (leader, other) = (&nodes[leader as usize - 1], &nodes[4 - leader as usize]);
     let mut a = worker(leader);
     a.max_records = 1;
@@ -65,5 +67,5 @@ fn verdicts_backoff_and_pending_dead_letters_survive_a_failover() {
     assert_eq!(progress(&mut kafka), (4, 1));
     create_topic(&mut kafka, "dlq.t", &[other.id], &[ACCEPTS_LETTERS]);
     assert_eq!(letters(&mut kafka, 1)[0]["value"], "4");
-    until(|| (progress(&mut kafka) == (10, 0)).then_some(()));
+    eventually("the start offset", || progress(&mut kafka) == (10, 0));
 }

@@ -1,44 +1,24 @@
 //! Tests replication between brokers whose core counts have no common divisor.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use millrace_testkit::client::{batch, only, produce_request, records};
+use millrace_testkit::poll::{eventually, eventually_within};
 
-use super::{Node, connect, nodes, properties, voters};
-use crate::process::{Process, eventually};
+use super::{ISR_TIMEOUT, Node, connect, nodes, properties, voters};
+use crate::properties::launcher;
 
 const CORES: [u8; 3] = [3, 4, 5];
 const PARTITIONS: usize = 60;
 
 /// The larger count of each pair, in both directions. Failed attempts can double that.
-const MAX_CONNECTIONS: u32 = 2 * 2 * (4 + 5 + 5);
-
-fn connections(broker: &Process) -> u32 {
-    let ready = broker.stdout();
-    let address = ready
-        .split_whitespace()
-        .find_map(|it| it.strip_prefix("http="));
-    let mut stream = TcpStream::connect(address.unwrap()).unwrap();
-    let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    stream.write_all(request).unwrap();
-    let mut metrics = String::new();
-    stream.read_to_string(&mut metrics).unwrap();
-    let gauges = metrics
-        .lines()
-        .filter(|it| it.starts_with("millrace_connections{"));
-    gauges
-        .map(|it| it.rsplit(' ').next().unwrap().parse::<u32>().unwrap())
-        .sum()
-}
+const MAX_CONNECTIONS: u64 = 2 * 2 * (4 + 5 + 5);
 
 fn await_in_sync(node: &Node, replicas: usize) {
-    eventually("the in-sync replicas", || {
+    eventually_within(ISR_TIMEOUT, "the in-sync replicas", || {
         let partitions = connect(node).topic("t").partitions;
         let in_sync = partitions
             .iter()
             .filter(|it| it.isr_nodes.len() == replicas);
-        (in_sync.count() == PARTITIONS).then_some(())
+        in_sync.count() == PARTITIONS
     });
 }
 
@@ -75,24 +55,26 @@ fn few_connections_replicate_through_kills() {
     let start = |at: usize| {
         let more = format!("num.partitions={PARTITIONS}\nmin.insync.replicas=2\n");
         let properties = properties(&nodes[at], &voters(&nodes), &more);
-        Process::start_on(CORES[at], nodes[at].directory.path(), &properties, &[])
+        launcher(CORES[at], nodes[at].directory.path(), &properties).spawn()
     };
     let mut brokers = [0, 1, 2].map(start);
     for broker in &mut brokers {
-        broker.ready();
+        broker.wait_for_ready();
     }
     await_in_sync(&nodes[0], 3);
     let mut written = vec![("small", produce(&nodes.each_ref(), "small"))];
     eventually("few connections", || {
-        let open: u32 = brokers.iter().map(connections).sum();
-        (1..=MAX_CONNECTIONS).contains(&open).then_some(())
+        let open: u64 = brokers
+            .iter()
+            .map(|it| it.metric("millrace_connections{"))
+            .sum();
+        (1..=MAX_CONNECTIONS).contains(&open)
     });
 
     // Pages of this size are lent between shards, not copied.
     let large = "x".repeat(70_000);
     for (killed, value) in [(2, large.as_str()), (0, "last")] {
-        brokers[killed].signal("KILL");
-        assert_eq!(brokers[killed].exit_code(), None);
+        brokers[killed].kill();
         let survivors = [1, 2].map(|it| &nodes[(killed + it) % 3]);
         await_in_sync(survivors[0], 2);
         written.push((value, produce(&survivors, value)));
@@ -100,7 +82,7 @@ fn few_connections_replicate_through_kills() {
             assert_stored(&survivors, value, offsets);
         }
         brokers[killed] = start(killed);
-        brokers[killed].ready();
+        brokers[killed].wait_for_ready();
         await_in_sync(survivors[0], 3);
     }
 }
