@@ -3,6 +3,7 @@
 
 mod admission;
 mod audit;
+mod bounds;
 mod collector;
 mod connections;
 mod console;
@@ -13,6 +14,7 @@ mod forwarding;
 mod http;
 mod logins;
 mod observe;
+mod peer_connections;
 mod peers;
 mod queues;
 mod raw;

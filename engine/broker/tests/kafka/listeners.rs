@@ -2,7 +2,6 @@
 
 mod certificates;
 pub(crate) mod cluster;
-mod startup;
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};

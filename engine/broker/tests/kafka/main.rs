@@ -1,4 +1,6 @@
 //! Tests a real broker on real files and sockets with Kafka frames over TCP.
+//!
+//! This is a separate program because a test of `connections` can use most file descriptors.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod admin;
@@ -19,7 +21,6 @@ mod fetch;
 mod handoff;
 mod hostile;
 mod hosts;
-mod journal;
 mod limits;
 mod listeners;
 mod logins;
@@ -31,9 +32,7 @@ mod offsets;
 mod produce;
 mod producer_state;
 mod quotas;
-mod restart;
 mod rights;
-mod seccomp;
 mod sessions;
 mod share;
 mod share_groups;

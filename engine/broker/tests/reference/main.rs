@@ -1,10 +1,12 @@
-//! Checks that the generated reference pages are current. With `MILLRACE_BLESS=1`, rewrites them.
+//! Checks the metrics formats, and that the generated reference pages are current. With
+//! `MILLRACE_BLESS=1`, rewrites the pages.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod broker_report;
 mod limits;
 mod metrics;
+mod metrics_text;
 mod settings;
 
 use std::fs;

@@ -1,0 +1,165 @@
+//! Tests partitions that share a journal. Acknowledged records survive a kill, even if the number
+//! of cores changes, and are in the partitions' own files after a clean shutdown.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use millrace_kafka::ApiKey;
+use millrace_testkit::client::{Kafka, PRODUCE, batch, end_of, produce_request, produced, records};
+use millrace_testkit::process::{BrokerProcess, Launcher};
+
+const PARTITIONS: i32 = 40;
+
+fn launcher(directory: &Path, cores: u32) -> Launcher {
+    Launcher::new(env!("CARGO_BIN_EXE_millrace"))
+        .arg("serve")
+        .data_dir(directory.join("data"))
+        .ephemeral_ports()
+        .args(["--cores", &cores.to_string()])
+}
+
+fn start(directory: &Path, cores: u32) -> BrokerProcess {
+    launcher(directory, cores)
+        .args(["--shard-pinned", "false", "--journal", "on"])
+        .args(["--num-partitions", &PARTITIONS.to_string()])
+        .start()
+}
+
+/// The acknowledged values of each partition, by offset.
+#[derive(Default)]
+struct AcknowledgedValues {
+    values: BTreeMap<i32, BTreeMap<u64, String>>,
+    rounds: u32,
+}
+
+impl AcknowledgedValues {
+    /// Sends a batch to each partition, in one request.
+    fn send(&mut self, kafka: &mut Kafka) -> String {
+        self.rounds += 1;
+        let value = format!("round {}", self.rounds);
+        let batches = (0..PARTITIONS).map(|partition| (partition, Some(batch(&[&value]))));
+        kafka.send(PRODUCE, produce_request(-1, "t", batches));
+        value
+    }
+
+    fn receive(&mut self, kafka: &mut Kafka, value: &str) {
+        let mut response = produced(kafka.receive(ApiKey::Produce, PRODUCE).1);
+        for partition in response.responses.remove(0).partition_responses {
+            assert_eq!(partition.error_code, 0, "{:?}", partition.error_message);
+            let offset = u64::try_from(partition.base_offset).unwrap();
+            let values = self.values.entry(partition.index).or_default();
+            let before = values.insert(offset, value.to_owned());
+            assert_eq!(before, None, "an offset is given once");
+        }
+    }
+
+    /// Checks that each acknowledged record is at its offset and that none is duplicated.
+    fn check(&self, kafka: &mut Kafka) {
+        for (partition, values) in &self.values {
+            let (mut found, mut next) = (Vec::new(), 0);
+            loop {
+                let fetched = kafka.fetch("t", *partition, next);
+                found.extend(records(&fetched));
+                next = end_of(&fetched).try_into().unwrap();
+                if next >= fetched.high_watermark {
+                    break;
+                }
+            }
+            let by_offset: BTreeMap<u64, String> = found.iter().cloned().collect();
+            for (offset, value) in values {
+                assert_eq!(by_offset.get(offset), Some(value), "{partition} {offset}");
+            }
+            let mut all: Vec<&String> = found.iter().map(|(_, value)| value).collect();
+            all.sort();
+            all.dedup();
+            assert_eq!(
+                all.len(),
+                found.len(),
+                "partition {partition} repeats a record"
+            );
+        }
+    }
+}
+
+fn journals(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory.join("data/journal")).unwrap();
+    let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let mut names: Vec<String> = names.collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn journaled_records_survive_a_kill_with_any_core_count() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut acknowledged = AcknowledgedValues::default();
+    for cores in [1, 1, 2, 1, 5, 5, 3] {
+        let broker = start(directory.path(), cores);
+        let mut kafka = Kafka::connect(broker.kafka());
+        kafka.topic("t");
+        acknowledged.check(&mut kafka);
+        let first = acknowledged.rounds;
+        // The first batches of a log may bypass the journal.
+        while broker.metric("millrace_journal_runs_total") < 100 {
+            let value = acknowledged.send(&mut kafka);
+            acknowledged.receive(&mut kafka, &value);
+            assert!(
+                acknowledged.rounds < first + 2_000,
+                "the journal is not used"
+            );
+        }
+        let sent: Vec<String> = (0..30).map(|_| acknowledged.send(&mut kafka)).collect();
+        for value in &sent[..20] {
+            acknowledged.receive(&mut kafka, value);
+        }
+        // Killed with requests in flight.
+    }
+    let broker = start(directory.path(), 1);
+    let mut kafka = Kafka::connect(broker.kafka());
+    acknowledged.check(&mut kafka);
+    assert_eq!(journals(directory.path()), [] as [String; 0]);
+}
+
+#[test]
+fn an_orderly_stop_leaves_the_journal_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut acknowledged = AcknowledgedValues::default();
+    for round in 0..2 {
+        let mut broker = start(directory.path(), 1);
+        let log = broker.log();
+        assert!(!log.contains("the journal holds records"), "{log}");
+        let mut kafka = Kafka::connect(broker.kafka());
+        kafka.topic("t");
+        acknowledged.check(&mut kafka);
+        while broker.metric("millrace_journal_runs_total") < 100 {
+            let value = acknowledged.send(&mut kafka);
+            acknowledged.receive(&mut kafka, &value);
+        }
+        drop(kafka);
+        assert!(broker.terminate().success());
+        assert_eq!(journals(directory.path()), ["1000"], "life {round}");
+    }
+    // The journal is empty and can be removed.
+    fs::remove_dir_all(directory.path().join("data/journal")).unwrap();
+    let broker = start(directory.path(), 1);
+    acknowledged.check(&mut Kafka::connect(broker.kafka()));
+}
+
+#[test]
+fn a_journal_that_cannot_be_read_is_named_and_nothing_starts_without_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = directory.path().join("data/journal/1000");
+    assert!(start(directory.path(), 1).terminate().success());
+    fs::create_dir_all(journal.parent().unwrap()).unwrap();
+    fs::write(&journal, "no journal".repeat(10_000)).unwrap();
+    let mut refused = launcher(directory.path(), 1).spawn();
+    assert!(!refused.wait().success());
+    let stderr = refused.log();
+    assert!(
+        stderr.contains("journal/1000") && stderr.contains("move it away"),
+        "{stderr}"
+    );
+    fs::remove_file(&journal).unwrap();
+    assert!(start(directory.path(), 1).terminate().success());
+}
