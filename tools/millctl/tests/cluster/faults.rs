@@ -405,7 +405,7 @@ fn a_restart_does_not_take_memory_for_each_partition() {
     cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
     let restarted = cluster.start(3);
     cluster.until_healthy();
-    let status = fs::read_to_string(format!("/proc/{}/status", restarted.child.id())).unwrap();
+    let status = fs::read_to_string(format!("/proc/{}/status", restarted.id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib: u64 = peak.unwrap().trim_end_matches("kB").trim().parse().unwrap();
     assert!(kib < 150 << 10, "{kib} KiB");
