@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_console::restore::{RestoreReport, RestoreRequest, RestoreState, RestoreTarget};
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -49,6 +50,7 @@ pub fn authorize(caller: &Caller<'_>) -> Result<(), Refusal> {
 }
 
 /// Like [`answer`], with the request and the response in JSON.
+#[boxed]
 pub async fn answer_json(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

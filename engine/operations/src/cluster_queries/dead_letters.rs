@@ -9,6 +9,7 @@ use std::time::Duration;
 use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, FetchOffsets, Request, Response,
 };
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -56,6 +57,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The caller is not authorized, the group has no dead-letter topic, or a broker is unavailable.
+    #[boxed]
     pub async fn dead_letters(
         self: &Rc<Self>,
         caller: &Caller<'_>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::Timestamp;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterTopic, Operation};
@@ -20,6 +21,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// A shard has stopped.
+    #[boxed]
     pub async fn delayed_records(
         self: &Rc<Self>,
         caller: &Caller<'_>,

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -18,6 +19,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// This broker's coordinators are not loaded yet.
+    #[boxed]
     pub async fn groups(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -44,6 +46,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The group does not exist, or its coordinator does not respond.
+    #[boxed]
     pub async fn group(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -66,6 +69,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The group has members, the caller is not authorized, or the coordinator does not respond.
+    #[boxed]
     pub async fn set_offsets(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -85,6 +89,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The same as [`ClusterQueries::set_offsets`].
+    #[boxed]
     pub async fn delete_group(
         self: &Rc<Self>,
         caller: &Caller<'_>,

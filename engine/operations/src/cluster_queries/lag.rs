@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_latency::history::{Lag, LagSamples, STEP_MS, STEPS};
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, LogId, Offset, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -100,6 +101,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// A shard has stopped.
+    #[boxed]
     pub async fn lag_history(
         self: &Rc<Self>,
         caller: &Caller<'_>,

@@ -35,6 +35,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_controller::QUIC_LISTENER;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::BrokerState;
@@ -112,6 +113,7 @@ impl ClusterQueries {
     }
 
     /// Returns this broker's status, as it would be reported to other brokers.
+    #[boxed]
     pub async fn own(&self) -> Result<AboutBroker, Refusal> {
         answer::about(&self.shard).await
     }
@@ -190,6 +192,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The same as [`ClusterQueries::call`].
+    #[boxed]
     pub async fn observed(
         self: &Rc<Self>,
         broker: BrokerId,

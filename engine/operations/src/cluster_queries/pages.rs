@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use futures_lite::future::zip;
 use millrace_latency::{Document, MissingBroker};
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_shard::join;
@@ -23,6 +24,7 @@ use crate::observe::{
 impl ClusterQueries {
     /// Renders any diagnostic page. `target` is a path with an optional query. The caller must be
     /// allowed to describe the cluster.
+    #[boxed]
     pub async fn page(
         self: &Rc<Self>,
         target: &str,
@@ -40,6 +42,7 @@ impl ClusterQueries {
     }
 
     /// Returns the document that `/hist` renders for a query.
+    #[boxed]
     pub async fn latencies(self: &Rc<Self>, query: &str) -> Result<Document, PageError> {
         let query = Query::parse(query, HistReport::KEYS)?;
         let sections = HistReport::parse(&self.shard, &query)?;

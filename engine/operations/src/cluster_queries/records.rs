@@ -6,6 +6,7 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
@@ -24,6 +25,7 @@ type Questions = (Vec<usize>, Vec<(LogId, Position)>);
 
 impl ClusterQueries {
     /// Like [`browse::read`], for a partition on any broker.
+    #[boxed]
     pub async fn read(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -40,6 +42,7 @@ impl ClusterQueries {
     }
 
     /// Like [`browse::ends`], for a partition on any broker.
+    #[boxed]
     pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
         match self.holder(log)? {
             None => browse::ends(&self.shard, caller, log).await,
@@ -52,6 +55,7 @@ impl ClusterQueries {
 
     /// Returns part of a record's value and its total length, or `None` if the value is null.
     /// Another broker returns at most one message's worth, so the caller must request the rest.
+    #[boxed]
     pub async fn value(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -75,6 +79,7 @@ impl ClusterQueries {
     }
 
     /// Returns the figures of the partitions that are open on a broker with an in-sync replica.
+    #[boxed]
     pub async fn figures(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -105,6 +110,7 @@ impl ClusterQueries {
     }
 
     /// Looks up offsets on the partitions' leaders. A result is `None` if no record matches.
+    #[boxed]
     pub async fn find(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -180,6 +186,7 @@ impl ClusterQueries {
     }
 
     /// Appends a record to a partition through its leader.
+    #[boxed]
     pub async fn produce(
         self: &Rc<Self>,
         caller: &Caller<'_>,
@@ -197,6 +204,7 @@ impl ClusterQueries {
 
     /// Returns each partition's offsets at the given times. Partitions that cannot be read on any
     /// broker are omitted.
+    #[boxed]
     pub async fn timeline(
         self: &Rc<Self>,
         caller: &Caller<'_>,

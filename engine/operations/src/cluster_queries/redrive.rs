@@ -18,6 +18,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 use std::time::Instant;
 
+use millrace_macros::boxed;
 use millrace_model::batch::BuildError;
 use millrace_model::delay_headers::{CURSOR, TICKET};
 use millrace_model::{
@@ -79,6 +80,7 @@ impl ClusterQueries {
     /// # Errors
     /// The group has no dead-letter topic, or the caller lacks `READ` on it, `READ` on the group, or
     /// `READ` and `WRITE` on one of the group's topics.
+    #[boxed]
     pub async fn plan_redrive(&self, caller: &Caller<'_>, group: &str) -> Result<Redrive, Refusal> {
         caller.may(Operation::Read, Resource::group(group))?;
         let dead_letter_topic = self.dead_letter_topic(caller, group)?;
@@ -105,6 +107,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// Another run is in progress, a letter is unusable, or a partition is unavailable.
+    #[boxed]
     pub async fn redrive(
         self: &Rc<Self>,
         caller: &Caller<'_>,

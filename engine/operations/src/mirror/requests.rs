@@ -7,6 +7,7 @@ use millrace_console::mirror::{
     GroupCopy, MirrorAction, MirrorPlan, MirrorRequest, PlannedTopic, Selection,
 };
 use millrace_kafka::DescribeLogDirsRequest;
+use millrace_macros::boxed;
 use millrace_mirror::Pattern;
 use millrace_model::{
     ErrorCode, LogId, MIRRORED_SETTINGS, MirrorStage, PartitionId, TopicSettings,
@@ -16,7 +17,6 @@ use millrace_replication::cluster::{MIRRORS, MirrorChange, Operation};
 use millrace_runtime::now;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::ServiceFuture;
 
 use super::access::{self, AccessPlan, is_cutting_over};
 use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
@@ -38,37 +38,35 @@ const MAX_LISTED: usize = 2_000;
 
 /// Handles a request in JSON. It requires ALTER on the cluster, because a mirror creates topics,
 /// offsets and ACLs. Another broker sends a [`PeerQuery`] instead.
-#[inline(never)]
-pub fn answer<'a>(
-    shard: &'a Rc<Shard>,
-    caller: &'a Caller<'a>,
-    request: &'a str,
-) -> ServiceFuture<'a, Result<String, Refusal>> {
-    Box::pin(async move {
-        caller.may(Operation::Alter, Resource::CLUSTER)?;
-        shard.check_joined()?;
-        let invalid = |error| {
-            Refusal::new(
-                ErrorCode::InvalidRequest,
-                format!("invalid request: {error}"),
-            )
-        };
-        if caller.broker().is_some() {
-            let query = serde_json::from_str(request).map_err(invalid)?;
-            return json(Box::pin(peers::serve(shard, query)).await?);
-        }
-        let request: MirrorRequest = serde_json::from_str(request).map_err(invalid)?;
-        shard.controller().catch_up().await?;
-        let only = request.topics.as_deref().map(pattern).transpose()?;
-        let call = Call {
-            shard,
-            caller,
-            name: &request.mirror,
-            only: only.as_ref(),
-            scope: request.topics.as_deref(),
-        };
-        call.run(request.action).await
-    })
+#[boxed]
+pub async fn answer(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    request: &str,
+) -> Result<String, Refusal> {
+    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    shard.check_joined()?;
+    let invalid = |error| {
+        Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!("invalid request: {error}"),
+        )
+    };
+    if caller.broker().is_some() {
+        let query = serde_json::from_str(request).map_err(invalid)?;
+        return json(Box::pin(peers::serve(shard, query)).await?);
+    }
+    let request: MirrorRequest = serde_json::from_str(request).map_err(invalid)?;
+    shard.controller().catch_up().await?;
+    let only = request.topics.as_deref().map(pattern).transpose()?;
+    let call = Call {
+        shard,
+        caller,
+        name: &request.mirror,
+        only: only.as_ref(),
+        scope: request.topics.as_deref(),
+    };
+    call.run(request.action).await
 }
 
 /// A request about one mirror.

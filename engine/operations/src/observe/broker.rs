@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use millrace_config::file_system;
 use millrace_controller::ControllerStatus;
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_shard::clock;
@@ -26,6 +27,7 @@ const LINES_A_SHARD: usize = 500;
 ///
 /// # Errors
 /// A shard has stopped.
+#[boxed]
 pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
     let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
     let shards = shard.on_all(of_one).await.into_iter();

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ClientsDocument, VERSION};
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_shard::shard::Shard;
 
@@ -33,6 +34,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 }
 
 /// Collects the recent client reports from all shards.
+#[boxed]
 pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| {

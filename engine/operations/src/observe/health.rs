@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_latency::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts, VERSION};
+use millrace_macros::boxed;
 use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
@@ -79,6 +80,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
 }
 
 /// Returns the content of `/readyz`: the readiness, followed by the unhealthy partitions.
+#[boxed]
 pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument {
     let limit = match is_verbose {
         true => DEFAULT_LIMIT,
@@ -95,6 +97,7 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument 
 /// Returns a message if this broker has replicas that must catch up before the next broker may be
 /// restarted. Replicas being added by a reassignment are ignored, because the partition does not
 /// depend on them yet.
+#[boxed]
 pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     // The clone is cheap because it shares its contents with the original.
     let cluster = shard.metadata().cluster().clone();
@@ -210,6 +213,7 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
 }
 
 /// Collects the partitions of all shards that are damaged, offline or out of space.
+#[boxed]
 pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Refusal> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| local_problems(&shard);

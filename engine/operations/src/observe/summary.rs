@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_latency::SingleReplicas;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, PartitionId};
 use millrace_replication::cluster::Cluster;
 use millrace_shard::shard::Shard;
@@ -52,6 +53,7 @@ pub struct Move {
 }
 
 /// Builds the summary from all partitions, yielding periodically.
+#[boxed]
 pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary {
     let (mut summary, mut pace) = (ClusterSummary::default(), shard.pace());
     let mut single = SingleReplicas {

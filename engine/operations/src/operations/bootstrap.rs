@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_config::config::Config;
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Cluster, CredentialChange};
 use millrace_runtime::{blocking, sleep};
@@ -54,6 +55,7 @@ enum UserAction {
 /// # Errors
 /// The file is unusable, and the stored metadata has no user. Once a user exists, the file may be
 /// removed.
+#[boxed]
 pub async fn check(config: &Config, cluster: &Cluster) -> Result<(), BootstrapError> {
     let Some(file) = config.bootstrap_user.0.clone() else {
         return Ok(());
@@ -71,6 +73,7 @@ pub async fn check(config: &Config, cluster: &Cluster) -> Result<(), BootstrapEr
 }
 
 /// Creates the users named in the files, once the broker has joined its cluster.
+#[boxed]
 pub async fn make_users(shard: Rc<Shard>) {
     let config = shard.config();
     let reset = config.data_dir.join(RESET_FILE);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_config::catalogue::{self, Kind};
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -28,6 +29,7 @@ pub struct BrokerSetting {
 ///
 /// # Errors
 /// The caller lacks the DescribeConfigs permission on the cluster.
+#[boxed]
 pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSetting>, Refusal> {
     caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let layers = Layers::of(shard);
@@ -59,6 +61,7 @@ pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSe
 ///
 /// # Errors
 /// The caller lacks the DescribeConfigs permission on the cluster.
+#[boxed]
 pub async fn overrides_json(shard: &Shard, caller: &Caller<'_>) -> Result<String, Refusal> {
     let settings = describe(shard, caller).await?.into_iter();
     let overrides: BTreeMap<_, _> = settings

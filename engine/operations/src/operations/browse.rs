@@ -16,6 +16,7 @@ use bytes::Bytes;
 use millrace_console::answers::{LookedAt, Undecoded};
 use millrace_console::query::Query;
 use millrace_console::record::Record;
+use millrace_macros::boxed;
 use millrace_model::batch::{self, BatchHeader, RecordBatch};
 use millrace_model::{Compression, Decompressor, ErrorCode, LogId, Offset, Timestamp};
 use millrace_net::TimeSlice;
@@ -159,6 +160,7 @@ pub struct Ends {
 /// # Errors
 /// The caller is not authorized, this broker has no in-sync replica, the offset is out of range, or
 /// the log cannot be read.
+#[boxed]
 pub async fn read(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -185,6 +187,7 @@ pub async fn read(
 ///
 /// # Errors
 /// The same as [`read`].
+#[boxed]
 pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let ends = async move |shard: Rc<Shard>| {
@@ -204,6 +207,7 @@ pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<
 ///
 /// # Errors
 /// The same as [`read`], or there is no record at this offset.
+#[boxed]
 pub async fn value(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -1,6 +1,7 @@
 //! Cluster operations: partition replicas and leaders, broker membership, and metadata voters.
 
 use millrace_controller::ControllerStatus;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -22,6 +23,7 @@ pub(crate) const ELECTIONS_A_COMMAND: usize = 1_000;
 ///
 /// # Errors
 /// The partition or a broker does not exist, or there is no reassignment to cancel.
+#[boxed]
 pub async fn reassign(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -74,6 +76,7 @@ pub async fn reassign(
 /// # Errors
 /// Per partition: it already has that leader (`ELECTION_NOT_NEEDED`), or no replica is available to
 /// lead.
+#[boxed]
 pub async fn elect(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -133,6 +136,7 @@ fn validated(code: ErrorCode) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The broker does not exist, or the other brokers cannot take its replicas.
+#[boxed]
 pub async fn cordon(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -157,6 +161,7 @@ pub async fn cordon(
 ///
 /// # Errors
 /// The broker does not exist, is running, or has replicas.
+#[boxed]
 pub async fn unregister(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -173,6 +178,7 @@ pub async fn unregister(
 ///
 /// # Errors
 /// The broker does not exist, or the change would endanger the quorum.
+#[boxed]
 pub async fn change_voters(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -193,6 +199,7 @@ pub async fn change_voters(
 ///
 /// # Errors
 /// A broker does not support the level, or the cluster has already reached it.
+#[boxed]
 pub async fn set_feature_level(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -210,6 +217,7 @@ pub async fn set_feature_level(
 ///
 /// # Errors
 /// The caller may not alter the cluster, or a broker does not support transactions.
+#[boxed]
 pub async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -242,6 +250,7 @@ pub async fn set_transaction_version(
 ///
 /// # Errors
 /// The broker is stopping.
+#[boxed]
 pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStatus, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().status().await
@@ -252,6 +261,7 @@ pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStat
 ///
 /// # Errors
 /// The broker is stopping, or there are too many concurrent requests.
+#[boxed]
 pub async fn compare_metadata(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -264,6 +274,7 @@ pub async fn compare_metadata(
 ///
 /// # Errors
 /// The quorum currently has no leader.
+#[boxed]
 pub async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().quorum_report().await

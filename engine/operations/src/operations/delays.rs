@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -32,6 +33,7 @@ pub struct PartitionDelays {
 ///
 /// # Errors
 /// A shard has stopped.
+#[boxed]
 pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, Secret};
 use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
@@ -66,6 +67,7 @@ impl<'a> TokenAdmin<'a> {
     ///
     /// # Errors
     /// The caller is not authorized, `renewers` is an error, tokens are disabled, a limit is exceeded, or a broker is too old.
+    #[boxed]
     pub async fn create(
         &self,
         owner: Option<String>,
@@ -116,6 +118,7 @@ impl<'a> TokenAdmin<'a> {
     ///
     /// # Errors
     /// Tokens are disabled, the token is unknown or has expired, or the caller may not renew it.
+    #[boxed]
     pub async fn renew(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Refusal> {
         let (token, now_ms) = (self.find(hmac).await?, clock::timestamp().0);
         check_not_expired(&token, now_ms)?;
@@ -132,6 +135,7 @@ impl<'a> TokenAdmin<'a> {
     ///
     /// # Errors
     /// The same as [`Self::renew`].
+    #[boxed]
     pub async fn expire(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Refusal> {
         let (token, now_ms) = (self.find(hmac).await?, clock::timestamp().0);
         self.check_renewer(&token)?;
@@ -155,6 +159,7 @@ impl<'a> TokenAdmin<'a> {
     ///
     /// # Errors
     /// Tokens are disabled.
+    #[boxed]
     pub async fn list(&self, users: Option<BTreeSet<String>>) -> Result<Vec<IssuedToken>, Refusal> {
         let (key, now_ms) = (self.key()?, clock::timestamp().0);
         let cluster = self.shard.metadata().cluster().clone();

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use millrace_config::config::Cordons;
 use millrace_config::data_dir::DirectoryIndex;
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{NamedOwner, Operation};
@@ -69,6 +70,7 @@ pub async fn measure(
 /// # Errors
 /// The caller may not alter the cluster; the target is unknown, offline or cordoned; the source is
 /// offline; or this broker has no replica, in which case the target is remembered.
+#[boxed]
 pub async fn move_replica(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 
 use millrace_latency::storage::StorageDocument;
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -47,6 +48,7 @@ struct TopicUse {
 ///
 /// # Errors
 /// The caller may not describe the cluster.
+#[boxed]
 pub async fn describe(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<DiskUse, Refusal> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));

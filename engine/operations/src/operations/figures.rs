@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, ShardId, TopicId};
 use millrace_replication::Refusal;
 use millrace_runtime::collections::HashMap;
@@ -92,6 +93,7 @@ pub(crate) async fn of_open(
 ///
 /// # Errors
 /// A shard has ended.
+#[boxed]
 pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Refusal> {
     let mut all: HashMap<TopicId, Sum> = HashMap::default();
     let here = async |shard: Rc<Shard>| {

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_groups::{Client, ListedGroup, Request, Response, TransactionalCommit};
+use millrace_macros::boxed;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -14,6 +15,7 @@ use crate::coordinator::transactions::InTransaction;
 
 /// Sends a request to its group's coordinator, or a listing to all coordinators. Dropping the
 /// future withdraws the request.
+#[boxed]
 pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
     let withheld = match authorize(caller, &mut request) {
         Ok(withheld) => withheld,
@@ -85,6 +87,7 @@ pub async fn call_until(
 }
 
 /// Commits offsets in a producer's transaction.
+#[boxed]
 pub async fn commit_in_transaction(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_macros::boxed;
 use millrace_model::TopicId;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_runtime::collections::HashMap;
@@ -45,6 +46,7 @@ pub struct Page {
 }
 
 /// Lists matching topics that the caller may describe.
+#[boxed]
 pub async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
     // Cloning is cheap: the copy shares its data with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
+use millrace_macros::boxed;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::{
     Changed, Cluster, ConfigOwner, FOUNDING_SETTING, ScramMechanism,
@@ -150,12 +151,14 @@ impl Logins {
     ///
     /// # Errors
     /// Too many checks are waiting.
+    #[boxed]
     pub async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
         let _turn = self.checks.acquire(1).await?;
         Ok(blocking(move || check.run()).await)
     }
 
     /// Waits briefly for a delegation token that another broker may just have created.
+    #[boxed]
     pub async fn await_token(&self, shard: &Shard, id: &str) {
         let arrived = async {
             while shard.metadata().cluster().token(id).is_none() {
@@ -169,6 +172,7 @@ impl Logins {
     ///
     /// # Errors
     /// The proof is wrong, or too many checks are waiting.
+    #[boxed]
     pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, NoLogin> {
         let _turn = self.checks.acquire(1).await.map_err(io::Error::other)?;
         Ok(blocking(move || check.run()).await?)
@@ -250,6 +254,7 @@ impl Logins {
     ///
     /// # Errors
     /// The credentials are wrong, or cannot be checked now.
+    #[boxed]
     pub async fn log_in(
         &self,
         shard: &Shard,

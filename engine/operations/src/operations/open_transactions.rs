@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
@@ -61,6 +62,7 @@ pub struct OpenTransaction {
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
+#[boxed]
 pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

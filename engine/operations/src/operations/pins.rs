@@ -1,5 +1,6 @@
 //! Pins, which keep the balancer from changing an operator's assignment of a topic.
 
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, NAMED_SETTINGS, Operation};
@@ -12,6 +13,7 @@ use super::Caller;
 ///
 /// # Errors
 /// The caller may not alter the cluster, the topic does not exist, or the pin cannot be stored.
+#[boxed]
 pub async fn set(
     shard: &Shard,
     caller: &Caller<'_>,

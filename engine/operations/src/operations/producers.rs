@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::Timestamp;
 use millrace_net::TimeSlice;
 use millrace_replication::Refusal;
@@ -27,6 +28,7 @@ pub struct DescribedProducer {
 ///
 /// # Errors
 /// Per partition: the caller may not read it, or this broker has no in-sync replica of it.
+#[boxed]
 pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -15,6 +15,7 @@ use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
     Failure, FetchOffsets, GroupState, GroupType, ListedGroup, Request, Response,
 };
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_shard::partition::{Partition, time_of};
@@ -106,6 +107,7 @@ pub struct GroupSummary {
 ///
 /// # Errors
 /// The coordinators are not loaded yet.
+#[boxed]
 pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Refusal> {
     let (mut all, _) = without_ends(shard, caller).await?;
     find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
@@ -142,6 +144,7 @@ pub(crate) async fn without_ends(
 ///
 /// # Errors
 /// The group does not exist, or another broker is its coordinator.
+#[boxed]
 pub async fn one(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -158,6 +161,7 @@ pub async fn one(
 ///
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
+#[boxed]
 pub async fn set_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -192,6 +196,7 @@ pub async fn set_offsets(
 ///
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
+#[boxed]
 pub async fn delete(shard: &Rc<Shard>, caller: &Caller<'_>, group: String) -> Result<(), Refusal> {
     match groups::call(shard, caller, Request::Delete { group }).await {
         Response::Done => Ok(()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{NamedKind, NamedOwner, Operation};
@@ -21,6 +22,7 @@ use super::{Caller, Intent, topics};
 ///
 /// # Errors
 /// The caller may not describe the group, or its coordinator is unavailable.
+#[boxed]
 pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

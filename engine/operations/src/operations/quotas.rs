@@ -1,5 +1,6 @@
 //! Lists and changes the quotas of users, client ids and addresses.
 
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, ClusterRequest, Operation, QuotaChange, QuotaEntity, QuotaValue,
@@ -35,6 +36,7 @@ pub fn find(
 /// # Errors
 /// The caller is not authorized, there are too many quotas, or a broker is too old to support
 /// quotas.
+#[boxed]
 pub async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,

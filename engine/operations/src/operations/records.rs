@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt as _;
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, Offset, ProducerId, ShardId, Timestamp, TopicSettings,
 };
@@ -69,6 +70,7 @@ pub struct FoundOffset {
 /// # Errors
 /// Per partition: this broker is not the leader, the leader epoch does not match, or a new leader
 /// does not know the high watermark yet.
+#[boxed]
 pub async fn find_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -82,6 +84,7 @@ pub async fn find_offsets(
 ///
 /// # Errors
 /// Those of [`find_offsets`], or `REQUEST_TIMED_OUT`.
+#[boxed]
 pub async fn find_offsets_within(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -154,6 +157,7 @@ pub(super) async fn within_deadline<T>(
 ///
 /// # Errors
 /// The same as [`find_offsets`].
+#[boxed]
 pub async fn find_ends_of_epochs(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -184,6 +188,7 @@ pub async fn find_ends_of_epochs(
 /// # Errors
 /// Per partition: the topic is internal or only compacted, this broker is not the leader, or the
 /// offset is above the high watermark.
+#[boxed]
 pub async fn delete_before(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -268,6 +273,7 @@ pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The caller may not write to any topic, or the cluster cannot allocate ids now.
+#[boxed]
 pub async fn new_producer(shard: &Shard, caller: &Caller<'_>) -> Result<ProducerId, Refusal> {
     // Write permission on any topic implies idempotent writes (KIP-679).
     if !caller.can_with_any(Operation::Write, ResourceType::Topic) {
@@ -294,6 +300,7 @@ pub struct PartitionStatus {
 ///
 /// # Errors
 /// This broker is not the leader.
+#[boxed]
 pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -359,6 +366,7 @@ fn epoch_at(partition: &Partition, offset: Offset) -> LeaderEpoch {
 }
 
 /// Resolves a position to an offset and timestamp, in a partition that this shard owns and leads.
+#[boxed]
 pub async fn locate(
     partition: &Partition,
     position: Position,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millrace_macros::boxed;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -46,6 +47,7 @@ pub fn find(
 /// # Errors
 /// The ACLs would not be enforced, enforcement would end with the removed ones, there are too many
 /// ACLs, or a broker is too old to support them.
+#[boxed]
 pub async fn exchange(
     shard: &Shard,
     caller: &Caller<'_>,

@@ -9,6 +9,7 @@
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_shard::shard::Shard;
 
 use super::logins::Logins;
@@ -39,6 +40,7 @@ pub fn is_secured(shard: &Shard) -> bool {
 }
 
 /// Resolves once the broker may serve clients.
+#[boxed]
 pub async fn until_secured(shard: &Rc<Shard>) {
     shard.joined().wait().await;
     loop {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use millrace_config::catalogue::{self, Kind, Setting};
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, TopicSettings};
 use millrace_replication::cluster::{
     ClusterRequest, Command, NAMED_SETTINGS, NamedKind, NamedOwner, Operation,
@@ -133,6 +134,7 @@ impl<'a> Resource<'a> {
     ///
     /// # Errors
     /// The caller is not authorized, or a change is invalid.
+    #[boxed]
     pub async fn change(
         &self,
         caller: &Caller<'_>,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 pub use millrace_groups::share::StartOffset;
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, TopicId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Operation, QUEUES};
@@ -34,6 +35,7 @@ pub struct ShareOffset {
 ///
 /// # Errors
 /// The caller may not describe the group, or the coordinator is unavailable.
+#[boxed]
 pub async fn offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -88,6 +90,7 @@ pub async fn offsets(
 ///
 /// # Errors
 /// The caller may not read the group, the group has members, or a broker is unavailable.
+#[boxed]
 pub async fn alter_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -119,6 +122,7 @@ pub async fn alter_offsets(
 ///
 /// # Errors
 /// The caller may not delete the group, it is missing or has members, or a broker is unavailable.
+#[boxed]
 pub async fn delete_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

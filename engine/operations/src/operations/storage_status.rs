@@ -9,6 +9,7 @@ use std::time::Duration;
 use millrace_latency::storage::{
     BacklogEntry, DirectoryEntry, MoveEntry, StorageDocument, StoreEntry,
 };
+use millrace_macros::boxed;
 use millrace_model::ShardId;
 use millrace_replication::Refusal;
 use millrace_shard::clock;
@@ -27,6 +28,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// A shard has stopped.
+#[boxed]
 pub async fn summary(shard: &Rc<Shard>) -> Result<StorageDocument, Refusal> {
     describe(shard, &|_| false).await
 }

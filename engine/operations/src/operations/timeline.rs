@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -26,6 +27,7 @@ const REMOTE_AT_A_TIME: usize = 16;
 
 /// Returns the first offset at or after each timestamp, for every partition that this broker can
 /// read for the caller.
+#[boxed]
 pub async fn of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

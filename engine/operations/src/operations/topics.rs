@@ -1,6 +1,7 @@
 //! Creates, describes, grows and deletes topics.
 
 use millrace_controller::random_topic_id;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation, QUEUES};
@@ -70,6 +71,7 @@ pub fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
 /// # Errors
 /// The caller is not authorized, the name is invalid or taken, a setting is invalid, there are not
 /// enough brokers, or the metadata cannot be changed now.
+#[boxed]
 pub async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -182,6 +184,7 @@ pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<Cluste
 /// # Errors
 /// The caller is not authorized, the topic does not exist or already has that many partitions, or
 /// there are not enough brokers.
+#[boxed]
 pub async fn grow(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -218,6 +221,7 @@ pub async fn grow(
 /// # Errors
 /// The caller is not authorized, the topic does not exist or is internal, or topic deletion is
 /// disabled.
+#[boxed]
 pub async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,

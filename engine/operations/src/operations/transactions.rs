@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Operation;
@@ -97,6 +98,7 @@ pub async fn list(
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
+#[boxed]
 pub async fn page(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

@@ -4,6 +4,7 @@
 //! able to grant access afterwards. [`millrace_security::enforcement`] decides what that means for
 //! the first user, and whether the last one may be deleted.
 
+use millrace_macros::boxed;
 use millrace_model::ErrorCode;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{
@@ -69,6 +70,7 @@ pub enum Role {
 ///
 /// # Errors
 /// The user already exists, or [`alter`] fails.
+#[boxed]
 pub async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -103,6 +105,7 @@ pub(crate) async fn restore(
 ///
 /// # Errors
 /// The user does not exist, or [`alter`] fails.
+#[boxed]
 pub async fn change_password(
     shard: &Shard,
     caller: &Caller<'_>,
@@ -117,6 +120,7 @@ pub async fn change_password(
 ///
 /// # Errors
 /// The user does not exist or is the last one.
+#[boxed]
 pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
     let known = existing(shard, caller, name)?;
     let gone = known.into_iter().map(|mechanism| CredentialChange {
@@ -150,6 +154,7 @@ fn existing(
 /// # Errors
 /// A credential to remove does not exist, the user may not be the first one, the last user would be
 /// removed, or a broker is too old to support users.
+#[boxed]
 pub async fn alter(
     shard: &Shard,
     caller: &Caller<'_>,

@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_macros::boxed;
 use millrace_model::{
     ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp, RecordBatch, Sequence, Timestamp,
     TopicSettings,
@@ -35,6 +36,7 @@ const EPOCH: ProducerEpoch = ProducerEpoch(0);
 ///
 /// # Errors
 /// The topic does not accept dead letters or this batch, or the partition is unavailable.
+#[boxed]
 pub async fn append_letters(
     shard: &Rc<Shard>,
     letters: LetterBatch,
@@ -56,6 +58,7 @@ pub async fn append_letters(
 ///
 /// # Errors
 /// See [`append_letters`].
+#[boxed]
 pub async fn append_dead_letters(
     shard: &Rc<Shard>,
     log: LogId,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_lite::FutureExt as _;
 use futures_lite::future::or;
 use millrace_groups::share::StartOffset;
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId};
 use millrace_queues::{Acknowledgement, StateEpoch};
 use millrace_replication::Refusal;
@@ -110,6 +111,7 @@ fn acknowledge(
 /// # Errors
 /// Per partition: `FENCED_STATE_EPOCH` if the state has a higher epoch. Other errors are retriable
 /// unless the topic was deleted.
+#[boxed]
 pub async fn change_state(
     shard: &Rc<Shard>,
     group: &str,
@@ -175,6 +177,7 @@ async fn change_one(
 }
 
 /// Returns a group's committed statistics for each partition, or `None` where it has no state.
+#[boxed]
 pub async fn statistics(
     shard: &Rc<Shard>,
     group: &str,

@@ -6,6 +6,7 @@ use std::fs;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use millrace_macros::boxed;
 use millrace_net::TimeSlice;
 
 use super::Unit;
@@ -40,6 +41,7 @@ pub struct Usage {
 
 impl ProcessReport {
     /// Collects the report for this process. Yields periodically while counting open files.
+    #[boxed]
     pub async fn gather() -> Self {
         Self {
             processor_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),

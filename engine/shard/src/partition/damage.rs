@@ -18,6 +18,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{BrokerEpoch, BrokerId, Companion, ErrorCode, LogId, Offset};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::partition::Proposal;
@@ -27,6 +28,7 @@ use millrace_storage::{ReadError, ReplicaSource};
 use super::{Partition, PartitionLog, Remedy};
 
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
+#[boxed]
 pub async fn skip_damage(name: &str, log: &PartitionLog, source: Option<&dyn ReplicaSource>) {
     match log.skip_unavailable(&[], source).await {
         Ok(lost) => {

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, Offset};
 use millrace_replication::Refusal;
 
@@ -14,6 +15,7 @@ impl Partition {
     /// # Errors
     /// This broker is not the leader, the topic is compact-only, the offset is above the high
     /// watermark, the log is read-only, or the disk failed.
+    #[boxed]
     pub async fn delete_before(self: &Rc<Self>, before: Option<Offset>) -> Result<Offset, Refusal> {
         self.check_leads()?;
         if !self.log.settings().cleanup_policy.deletes() {

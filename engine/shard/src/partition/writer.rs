@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::Offset;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, spawn};
@@ -103,12 +104,14 @@ impl Partition {
     }
 
     /// Makes the frames that were accepted before the call durable in the log's own files.
+    #[boxed]
     pub async fn flush(&self) -> Result<(), ChangeError> {
         self.occupy_device(self.log.flush_to(self.log.accepted_end()))
             .await
     }
 
     /// Durably advances the log start offset, and returns it.
+    #[boxed]
     pub async fn set_log_start(&self, to: Offset) -> Result<Offset, ChangeError> {
         self.occupy_device(self.log.set_log_start(to)).await
     }

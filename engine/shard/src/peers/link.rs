@@ -2,11 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ShardId};
 use millrace_net::tls::PeerFault;
 use millrace_net::transport::Connection;
@@ -101,15 +101,6 @@ impl Link {
         }
     }
 
-    /// Boxed, so that crates that await a connection do not compile the handshake again.
-    #[inline(never)]
-    fn make_boxed<'a>(
-        self: &'a Rc<Self>,
-        peers: &'a Peers,
-    ) -> Pin<Box<dyn Future<Output = Result<PeerConnection, PeerError>> + 'a>> {
-        Box::pin(self.make(peers))
-    }
-
     /// Returns the connection; see [`Peers::connection`].
     pub(super) async fn connection(
         self: &Rc<Self>,
@@ -120,7 +111,7 @@ impl Link {
                 return Ok(live);
             }
             if !self.making.get() {
-                return self.make_boxed(peers).await;
+                return self.make(peers).await;
             }
             let attempts = self.attempts.get();
             self.made.notified().await;
@@ -176,6 +167,7 @@ impl Link {
         None
     }
 
+    #[boxed]
     async fn make(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
         self.making.set(true);
         let _making = ConnectGuard(self);

@@ -1,6 +1,7 @@
 //! Sends one request to a shard of another broker on a dedicated stream, and reads the response.
 
 use bytes::Bytes;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::RecvStream;
 use millrace_replication::Refusal;
@@ -22,6 +23,7 @@ impl Peers {
     /// # Errors
     /// The broker's error, `BROKER_NOT_AVAILABLE` if the request was not sent, or
     /// `REQUEST_TIMED_OUT` if its outcome is unknown.
+    #[boxed]
     pub async fn call(
         &self,
         to: BrokerId,
@@ -36,6 +38,7 @@ impl Peers {
     ///
     /// # Errors
     /// The same as [`Self::call`].
+    #[boxed]
     pub async fn call_inter_broker(
         &self,
         to: BrokerId,

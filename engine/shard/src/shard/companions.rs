@@ -7,6 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use millrace_config::data_dir::{DataDirError, admit_companions, admit_mirrors};
+use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, TopicId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Changed, ClusterTopic, Command, MIRRORS, QUEUES};
@@ -29,6 +30,7 @@ impl Shard {
     ///
     /// # Errors
     /// Those of [`Self::require_feature_level`], or `UNKNOWN_TOPIC_ID`.
+    #[boxed]
     pub async fn require_share_state(&self, topic: TopicId) -> Result<(), Refusal> {
         if self
             .metadata
@@ -55,6 +57,7 @@ impl Shard {
     }
 
     /// Durably raises the layout version of the data directory, if the cluster has had a mirror.
+    #[boxed]
     pub async fn prepare_mirror_layout(&self) -> Result<(), Refusal> {
         if self.metadata.cluster().feature_level() < MIRRORS {
             return Ok(());

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_controller::{Condition, DiskProbe};
+use millrace_macros::boxed;
 use millrace_replication::cluster::DiskFault;
 use millrace_runtime::sleep;
 use millrace_storage::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode, ShardDisk};
@@ -25,6 +26,7 @@ pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const WRITES_WHILE_SLOW: usize = 4;
 
 /// Runs on shard 0 until the broker shuts down.
+#[boxed]
 pub async fn watch(shard: Rc<Shard>, disk: ShardDisk) {
     let watching = or(probe(&shard, &disk), spread(&shard));
     or(shard.draining().wait(), watching).await;

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_config::config::Cordons;
+use millrace_macros::boxed;
 use millrace_model::ShardId;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::Command;
@@ -46,6 +47,7 @@ impl Shard {
     ///
     /// # Errors
     /// The metadata cannot be changed.
+    #[boxed]
     pub async fn report_cordons(&self) -> Result<(), Refusal> {
         match self.cordon_report() {
             Some(command) => self.controller.propose(command).await.map(drop),

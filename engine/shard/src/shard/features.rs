@@ -1,5 +1,6 @@
 //! Raises the cluster's feature level when a feature is first used.
 
+use millrace_macros::boxed;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, FEATURE_LEVELS, MIRRORS};
 
@@ -21,6 +22,7 @@ impl Shard {
     ///
     /// # Errors
     /// `FEATURE_UPDATE_FAILED` if a broker does not support the level, or the controller's error.
+    #[boxed]
     pub async fn require_feature_level(&self, level: u16) -> Result<(), Refusal> {
         let is_reached = || self.metadata.cluster().feature_level() >= level;
         if is_reached() {

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_config::data_dir::{DirectorySet, admit_journals};
+use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
@@ -86,6 +87,7 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
 
 /// Drains the journals of other shard counts into their logs and removes them. Must run before any
 /// log is opened.
+#[boxed]
 pub async fn drain_others(
     storage: &Storage<ShardDisk>,
     group: &JournalGroup,
@@ -121,6 +123,7 @@ pub async fn drain_others(
 }
 
 /// Opens a shard's journal if it exists. Must run before any log is opened.
+#[boxed]
 pub async fn open(
     directory: &DirectoryParts,
     set: &DirectorySet,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use millrace_config::config::Config;
 use millrace_config::data_dir::DirectorySet;
 use millrace_controller::{ControllerClient, Published};
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::{TaskWatch, Work, named};
 use millrace_net::{PeerIdentity, ShardEndpoint, Spinner};
@@ -253,6 +254,7 @@ impl Shard {
     }
 
     /// Publishes a metadata change: first on this shard, then on all others concurrently.
+    #[boxed]
     pub async fn publish(self: &Rc<Self>, published: Published) {
         self.apply(&published);
         let published = Arc::new(published);
@@ -290,6 +292,7 @@ impl Shard {
 
     /// Flushes all logs. Returns the number of logs that still have unwritten data, such as records
     /// acknowledged from memory before the disk filled up.
+    #[boxed]
     pub async fn flush(self: &Rc<Self>) -> usize {
         let mut unwritten = 0;
         for partition in self.partitions.all_open() {

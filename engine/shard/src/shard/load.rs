@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LogId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::balancer::{DirectoryLoad, LoadReport, ReplicaLoad};
@@ -33,6 +34,7 @@ impl Shard {
     ///
     /// # Errors
     /// A shard has stopped, or the size of a log cannot be read.
+    #[boxed]
     pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Refusal> {
         let cluster = self.metadata.cluster().clone();
         let (mut held, mut pace) = (

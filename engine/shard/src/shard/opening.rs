@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_controller::Published;
+use millrace_macros::boxed;
 use millrace_model::{Companions, ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
 use millrace_net::task_watch::{Work, named};
 use millrace_replication::Refusal;
@@ -101,6 +102,7 @@ impl Shard {
     }
 
     /// Returns a partition's size on disk, including its companion logs, without opening it.
+    #[boxed]
     pub async fn disk_bytes(&self, id: LogId) -> Result<u64, DiskError> {
         let mut bytes = 0;
         for log in self.metadata.companions(id.topic).logs(id) {
@@ -119,6 +121,7 @@ impl Shard {
     }
 
     /// Returns a partition's size in the store as far as this replica knows, without opening it.
+    #[boxed]
     pub async fn remote_bytes(&self, id: LogId) -> u64 {
         let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
         match (self.partitions.open(id), self.directory_of(id)) {

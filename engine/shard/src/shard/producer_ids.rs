@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use millrace_macros::boxed;
 use millrace_model::ProducerId;
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{Command, CommandResult};
@@ -32,6 +33,7 @@ impl ProducerIds {
 
 impl Shard {
     /// Allocates a producer id that has never been used.
+    #[boxed]
     pub async fn producer_id(&self) -> Result<ProducerId, Refusal> {
         loop {
             // A block from before the restore of a cluster may repeat the IDs of that cluster.
@@ -46,6 +48,7 @@ impl Shard {
     }
 
     /// Requests a block of unused producer ids. Returns the first id and the count.
+    #[boxed]
     pub async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
         let command = Command::AllocateProducerIds {
             broker: self.broker(),

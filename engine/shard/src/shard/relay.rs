@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, DiskFault};
@@ -34,6 +35,7 @@ impl Shard {
     /// # Errors
     /// The same as [`Peers::call`]; also `REQUEST_TIMED_OUT` if the broker is fenced or its disk
     /// hangs in the meantime.
+    #[boxed]
     pub async fn send_transaction_request(
         &self,
         broker: BrokerId,
@@ -95,6 +97,7 @@ impl Shard {
     ///
     /// # Errors
     /// The same as [`Peers::call`].
+    #[boxed]
     pub async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
         let peers = self.reach(relayed.broker, relayed.shard).await?;
         let request = Request::Transaction(Box::new(relayed.request));
@@ -102,6 +105,7 @@ impl Shard {
     }
 
     /// Returns a reachable third broker if the direct link to `broker` is down.
+    #[boxed]
     pub async fn relay_for(&self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
         let peers = self.peers()?;
         if is_reached(peers, broker, shard).await || is_planted(Planted::NoRelay) {
@@ -119,6 +123,7 @@ impl Shard {
     ///
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` if that takes longer than a relay may hold a request.
+    #[boxed]
     pub async fn reach(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Refusal> {
         let peers = self.other_brokers()?;
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use millrace_latency::sample::{PartitionSample, ShardCounters, ShardSample};
+use millrace_macros::boxed;
 use millrace_model::Companion;
 use millrace_net::pauses::PauseCause;
 
@@ -18,6 +19,7 @@ const MAX_PARTITIONS: usize = 8192;
 
 impl Shard {
     /// Returns the shard's counters and the state of the partitions that it leads.
+    #[boxed]
     pub async fn sample(&self) -> ShardSample {
         self.gather_services().await;
         let replicas = self.replicas.get();

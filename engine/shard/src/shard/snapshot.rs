@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_macros::boxed;
 use millrace_model::{LogId, Timestamp};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::ClusterTopic;
@@ -23,6 +24,7 @@ const BLOCK_LEN: u64 = 4096;
 
 impl Shard {
     /// Returns the shard's current metrics.
+    #[boxed]
     pub async fn snapshot(&self) -> ShardSnapshot {
         self.gather().await;
         let named =
@@ -49,6 +51,7 @@ impl Shard {
     }
 
     /// Updates the metrics whose values are kept by other components.
+    #[boxed]
     pub async fn gather(&self) {
         self.gather_logs().await;
         self.gather_held().await;
@@ -143,6 +146,7 @@ impl Shard {
 
     /// Returns this shard's open logs in which an open transaction holds back `read_committed`
     /// consumers.
+    #[boxed]
     pub async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
         let max_timeout = self.config().transaction_max_timeout.0;
         let (mut all, mut pace) = (Vec::new(), self.pace());

@@ -5,6 +5,7 @@
 //! produce or commit path.
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::metrics::{GroupProgress, GroupsInState, GroupsReport};
 use millrace_shard::shard::{Shard, partition_count};
@@ -34,6 +35,7 @@ struct GroupsHere {
 }
 
 /// Builds the report for all groups of the broker.
+#[boxed]
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
     let mut report = commits(shard).await?;
     find_ends(shard, &mut report.progress).await?;

@@ -12,6 +12,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{
     ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, PartitionId, ShardId, TransactionFlow,
     TransactionMarker, TransactionResult,
@@ -74,6 +75,7 @@ fn is_read_only(shard: &Shard, log: LogId) -> bool {
 
 /// Writes markers and returns an error code for each partition of each. On return, the successful
 /// ones are durable and committed.
+#[boxed]
 pub async fn write_markers(
     shard: &Rc<Shard>,
     origin: MarkerOrigin,

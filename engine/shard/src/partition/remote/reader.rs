@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::Offset;
 use millrace_storage::{AbortedTransaction, ReadError};
 
@@ -103,6 +104,7 @@ impl Partition {
     ///
     /// # Errors
     /// The offset is out of range, or the disk or the store cannot be read there.
+    #[boxed]
     pub async fn read(
         &self,
         range: Range<Offset>,
@@ -194,6 +196,7 @@ impl Partition {
     ///
     /// # Errors
     /// The local index cannot be read.
+    #[boxed]
     pub async fn aborted_in(
         &self,
         read: &LogRead,

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{BatchHeader, Offset, Timestamp};
 use millrace_runtime::{Sleep, now, sleep};
 use millrace_storage::ReadError;
@@ -33,6 +34,7 @@ impl Partition {
     ///
     /// # Errors
     /// The disk or the store cannot be read.
+    #[boxed]
     pub async fn find_timestamp(
         &self,
         time: Timestamp,
@@ -45,6 +47,7 @@ impl Partition {
     ///
     /// # Errors
     /// The disk or the store cannot be read.
+    #[boxed]
     pub async fn find_timestamp_within(
         &self,
         time: Timestamp,
@@ -89,6 +92,7 @@ impl Partition {
     ///
     /// # Errors
     /// The store cannot be read.
+    #[boxed]
     pub async fn largest_remote_timestamp(&self) -> Result<Timestamp, ReadError> {
         let (mut from, end) = (self.log_start(), self.local_start());
         if from >= end {
@@ -116,6 +120,7 @@ impl Partition {
     ///
     /// # Errors
     /// The disk or the store cannot be read.
+    #[boxed]
     pub async fn block_start_before(&self, end: Offset) -> Result<Option<Offset>, ReadError> {
         let Some(last) = end.0.checked_sub(1).map(Offset) else {
             return Ok(None);
@@ -141,6 +146,7 @@ impl Partition {
 
     /// Returns the timestamp of a remote record, if it is known by `deadline`. The result is
     /// remembered, so monitoring the lag of a stopped group causes no further requests.
+    #[boxed]
     pub async fn remote_time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
         let known = || self.remote.get()?.lag_times.borrow().get(&offset).copied();
         if known().is_none() {

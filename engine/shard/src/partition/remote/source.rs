@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
 
+use millrace_macros::boxed;
 use millrace_model::{Offset, Timestamp, TopicSettings};
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::ReadError;
@@ -116,6 +117,7 @@ impl Partition {
     ///
     /// # Errors
     /// The first head cannot be read.
+    #[boxed]
     pub async fn refresh_offsets(&self) -> Result<(), ReadError> {
         while let Some(source) = &self.source {
             self.poll_source();

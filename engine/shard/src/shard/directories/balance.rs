@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_config::data_dir::DirectoryIndex;
+use millrace_macros::boxed;
 use millrace_model::LogId;
 use millrace_replication::cluster::balancer::DirectoryMove;
 
@@ -60,6 +61,7 @@ async fn step(shard: &Rc<Shard>) -> bool {
 
 impl Shard {
     /// Plans the next move. It skips pinned topics, reassignments and replicas whose move has failed.
+    #[boxed]
     pub async fn directory_plan(self: &Rc<Self>) -> DirectoryPlan {
         let cluster = self.metadata.cluster().clone();
         if self.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {

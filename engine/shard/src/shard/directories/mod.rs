@@ -23,6 +23,7 @@ use millrace_config::data_dir::{
     DirectoryIndex, DirectorySet, admit_eviction_holds, admit_evictions,
 };
 use millrace_controller::FullFiles;
+use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_net::Spinner;
 use millrace_replication::Refusal;
@@ -113,6 +114,7 @@ impl Shard {
 
     /// Lists the logs in all online directories. For a stalled one, it lists the partitions that
     /// are placed there instead, whose logs may not exist yet.
+    #[boxed]
     pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
         let (mut logs, set) = (Vec::new(), &self.directories.set);
         for directory in self.online_directories() {
@@ -139,6 +141,7 @@ impl Shard {
     ///
     /// # Errors
     /// The table cannot be written. The change stays in memory, and may or may not be durable.
+    #[boxed]
     pub async fn set_directory(&self, log: LogId, to: DirectoryIndex) -> Result<(), Refusal> {
         self.directories.set.assign(log, to);
         self.save_placement().await
@@ -146,6 +149,7 @@ impl Shard {
 
     /// Durably raises the layout version so that segments may be evicted and, if `is_held`, logs
     /// may record that eviction is suspended.
+    #[boxed]
     pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Refusal> {
         let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match is_held {
             true => (
@@ -170,6 +174,7 @@ impl Shard {
 
     /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this
     /// broker are placed together, which spreads them evenly and takes one write.
+    #[boxed]
     pub async fn place(&self, log: LogId) -> Result<Rc<Directory>, Refusal> {
         let set = &self.directories.set;
         loop {

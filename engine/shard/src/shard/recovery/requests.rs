@@ -1,10 +1,10 @@
 //! Sends and handles the requests that describe and read another broker's logs.
 
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
@@ -31,50 +31,44 @@ const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
 ///
 /// # Errors
 /// The broker has not joined its cluster, or a log cannot be read.
-// Boxed, so that the server crates do not compile the log's code again.
-#[inline(never)]
-pub fn respond(
-    shard: &Rc<Shard>,
-    request: LogRequest,
-) -> Pin<Box<dyn Future<Output = Result<LogResponse, Refusal>> + '_>> {
-    Box::pin(async move {
-        shard.check_joined()?;
-        match request {
-            LogRequest::Describe(logs) => {
-                let owner = logs
-                    .first()
-                    .map_or(shard.id(), |(log, _)| shard.owner(*log));
-                let describe = async move |owner: Rc<Shard>| {
-                    logs.into_iter()
-                        .map(|(log, last)| state_of(&owner, log, last))
-                        .collect()
-                };
-                shard.on(owner, describe).await.map(LogResponse::Described)
-            }
-            LogRequest::Read {
-                log,
-                from,
-                to,
-                anchor,
-                skip,
-            } => {
-                let request = CopyRequest {
-                    offsets: from..to,
-                    anchor,
-                };
-                let read = async move |owner: Rc<Shard>| read_own(&owner, log, &request).await;
-                let frames = shard.on(shard.owner(log), read).await??;
-                let rest = frames.get(skip as usize..).unwrap_or_default();
-                Ok(LogResponse::Frames {
-                    len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
-                    bytes: rest[..rest.len().min(PART_LEN)].to_vec(),
-                })
-            }
-            LogRequest::Scrub { start } => scrubber::progress(shard, start)
-                .await
-                .map(LogResponse::Scrub),
+#[boxed]
+pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogResponse, Refusal> {
+    shard.check_joined()?;
+    match request {
+        LogRequest::Describe(logs) => {
+            let owner = logs
+                .first()
+                .map_or(shard.id(), |(log, _)| shard.owner(*log));
+            let describe = async move |owner: Rc<Shard>| {
+                logs.into_iter()
+                    .map(|(log, last)| state_of(&owner, log, last))
+                    .collect()
+            };
+            shard.on(owner, describe).await.map(LogResponse::Described)
         }
-    })
+        LogRequest::Read {
+            log,
+            from,
+            to,
+            anchor,
+            skip,
+        } => {
+            let request = CopyRequest {
+                offsets: from..to,
+                anchor,
+            };
+            let read = async move |owner: Rc<Shard>| read_own(&owner, log, &request).await;
+            let frames = shard.on(shard.owner(log), read).await??;
+            let rest = frames.get(skip as usize..).unwrap_or_default();
+            Ok(LogResponse::Frames {
+                len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
+                bytes: rest[..rest.len().min(PART_LEN)].to_vec(),
+            })
+        }
+        LogRequest::Scrub { start } => scrubber::progress(shard, start)
+            .await
+            .map(LogResponse::Scrub),
+    }
 }
 
 fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {

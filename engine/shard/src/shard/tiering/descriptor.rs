@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use millrace_macros::boxed;
 use millrace_model::{TIERING_ACTIVATED, TIERING_ENABLE, TIERING_SOURCE, TopicId, TopicSettings};
 use millrace_replication::Override;
 use millrace_replication::cluster::{ClusterTopic, DeletedTopic, DeletionStage};
@@ -63,6 +64,7 @@ pub enum TopicState {
 impl Shard {
     /// Verifies the store's owner and writes the topic's descriptor. This must precede each claim
     /// of a head. Results are cached.
+    #[boxed]
     pub async fn prepare_upload(&self, id: TopicId) -> Result<Owner, StoreError> {
         let (owner, bucket) = (self.store_owner().await?, self.require_bucket()?);
         let descriptor = self
@@ -119,6 +121,7 @@ impl Document for Descriptor {}
 impl Descriptor {
     /// Stores the descriptor, unless the stored one is as recent. An unchanged topic is written too,
     /// so that the late record of a deletion cannot replace that of its restore.
+    #[boxed]
     pub async fn write(&self, bucket: &dyn Bucket, id: TopicId) -> Result<(), StoreError> {
         let change = |stored: Option<&Self>| match stored {
             Some(it) if it.generation > self.generation => Err(StoreError::Refused(

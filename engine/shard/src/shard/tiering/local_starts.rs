@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_lite::future::or;
+use millrace_macros::boxed;
 use millrace_model::{BrokerId, LogId, Offset, ShardCount};
 use millrace_runtime::sleep;
 use millrace_wire::{TransactionRequest, TransactionResponse};
@@ -17,6 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 impl Shard {
     /// Returns the highest local start offset in the ISR, or `None` if a replica may still evict
     /// segments or does not respond.
+    #[boxed]
     pub async fn highest_local_start(&self, partition: &Partition) -> Option<Offset> {
         let log = partition.id();
         let in_sync = || self.metadata.partition(log).ok().map(|state| state.in_sync);
@@ -29,6 +31,7 @@ impl Shard {
     }
 
     /// Returns the local start offset of this broker's replica, once it has stopped evicting.
+    #[boxed]
     pub async fn final_local_start(&self, log: LogId) -> Option<Offset> {
         self.open_partition(log)?.log().final_local_start().await
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use millrace_macros::boxed;
 use millrace_model::TopicId;
 use millrace_replication::cluster::Founding;
 use millrace_runtime::{elapsed, now, random};
@@ -67,11 +68,13 @@ impl Shard {
     }
 
     /// Returns the identity under which this cluster owns its store, from a recent check.
+    #[boxed]
     pub async fn store_owner(&self) -> Result<Owner, StoreError> {
         self.owner_in(&self.recent_store().await?)
     }
 
     /// Returns the [ID](StoreRecord::id) of this broker's store, from a recent check.
+    #[boxed]
     pub async fn store_id(&self) -> Result<u32, StoreError> {
         Ok(self.recent_store().await?.id)
     }
@@ -86,6 +89,7 @@ impl Shard {
 
     /// Reads `store` and checks that it names this cluster. An unused prefix becomes this cluster's,
     /// and so does the store of a quorum that it has lost.
+    #[boxed]
     pub async fn verify_store(&self) -> Result<StoreRecord, StoreError> {
         let verified = Box::pin(self.read_own_store()).await;
         let refusal = match &verified {
