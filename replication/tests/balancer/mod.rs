@@ -1,4 +1,4 @@
-//! Seeded properties of the balancer. `--nocapture` prints the figures of `docs/balancing.md`.
+//! Seeded properties of the balancer. `--nocapture` prints the figures of `replication/README.md`.
 
 pub(crate) mod world;
 

@@ -37,7 +37,7 @@ const CREATION_TIME: Duration = Duration::from_secs(10);
 const MAX_LISTED: usize = 2_000;
 
 /// Handles a request in JSON. It requires ALTER on the cluster, because a mirror creates topics,
-/// offsets and ACLs. Another broker sends a [`PeerQuery`] instead.
+/// offsets and ACLs.
 #[boxed]
 pub async fn answer(
     shard: &Rc<Shard>,
@@ -52,10 +52,6 @@ pub async fn answer(
             format!("invalid request: {error}"),
         )
     };
-    if caller.broker().is_some() {
-        let query = serde_json::from_str(request).map_err(invalid)?;
-        return json(Box::pin(peers::serve(shard, query)).await?);
-    }
     let request: MirrorRequest = serde_json::from_str(request).map_err(invalid)?;
     shard.controller().catch_up().await?;
     let only = request.topics.as_deref().map(pattern).transpose()?;
