@@ -174,7 +174,7 @@ impl ClusterQueries {
         let call = inter_broker::call(&self.shard, broker, envelope);
         let response = match question.is_write() {
             true => self.send(broker, call).await,
-            false => self.read(broker, call).await,
+            false => self.send_unless_away(broker, call).await,
         };
         match response {
             Ok(Text(text)) => match parse(text).await {
@@ -206,14 +206,14 @@ impl ClusterQueries {
             let response = peers.call(broker, ShardId(0), &request);
             with_timeout(broker, WATCHED, ErrorCode::RequestTimedOut, response).await
         });
-        match self.read(broker, call).await? {
+        match self.send_unless_away(broker, call).await? {
             Response::Text(text) => Ok(text),
             _ => Err(self.older(broker)),
         }
     }
 
     /// Like [`Self::send`], but fails immediately during a known outage, and records a new one.
-    async fn read<T>(
+    async fn send_unless_away<T>(
         self: &Rc<Self>,
         broker: BrokerId,
         call: impl Future<Output = Result<T, Refusal>>,

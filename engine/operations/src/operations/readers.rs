@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use millrace_macros::boxed;
 use millrace_model::{LogId, Offset};
 use millrace_replication::Refusal;
 use millrace_shard::partition::Partition;
@@ -60,7 +59,6 @@ impl ReadSource {
     ///
     /// # Errors
     /// The same as [`Self::check`], or the log cannot be opened.
-    #[boxed]
     pub async fn replica(self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Refusal> {
         match self {
             Self::Leader => shard.partition(log).await,

@@ -19,6 +19,7 @@ use crate::coordinator::transactions::{self as coordinator, Transactions};
 ///
 /// # Errors
 /// No coordinator is available, or a broker of the cluster does not support transactions yet.
+#[boxed]
 pub async fn coordinator_of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -29,6 +30,7 @@ pub async fn coordinator_of(
 }
 
 /// Sends a request to its coordinator, which must be on this broker.
+#[boxed]
 pub async fn call_local(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request) -> Response {
     let operation = match request {
         Request::Describe { .. } => Operation::Describe,
@@ -50,6 +52,7 @@ pub async fn call_local(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request
 ///
 /// # Errors
 /// The coordinator rejects the request or is unreachable.
+#[boxed]
 pub async fn call(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -83,6 +86,7 @@ fn may_describe_topic(caller: &Caller<'_>, topic: &str) -> bool {
 ///
 /// # Errors
 /// A coordinator cannot be loaded.
+#[boxed]
 pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
@@ -134,6 +138,7 @@ fn may_know(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
 
 /// Writes transaction markers to partitions that this broker leads. Returns an error code for each
 /// partition of each marker.
+#[boxed]
 pub async fn write_markers(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,

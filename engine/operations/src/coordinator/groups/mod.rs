@@ -24,7 +24,6 @@ use millrace_groups::{
     Client, Coordinator as Machinery, Effect as GroupEffect, Failure, Input, ListedGroup, Request,
     Response, TransactionalCommit,
 };
-use millrace_macros::boxed;
 use millrace_model::coordinator::{LogBatch, RecordError, Ticket};
 use millrace_model::{
     BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, Offset, PartitionId, Timestamp,
@@ -382,7 +381,6 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// No coordinator is currently available.
-    #[boxed]
     pub async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
         let log = self.log_of(group).await?;
         let missing = || {
@@ -397,7 +395,6 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// The topic cannot be created.
-    #[boxed]
     pub async fn partition_of(self, group: &str) -> Result<PartitionId, Refusal> {
         Ok(self.log_of(group).await?.partition)
     }

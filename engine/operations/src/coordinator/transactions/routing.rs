@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
 use millrace_replication::Refusal;
 use millrace_replication::cluster::TRANSACTIONS;
@@ -51,7 +50,6 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// No coordinator is available, or a broker of the cluster does not support transactions yet.
-    #[boxed]
     pub async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
         let log = self.begin(id).await?;
         let missing = || {
@@ -63,7 +61,6 @@ impl<'a> Transactions<'a> {
     }
 
     /// Sends a request to its coordinator, which must be on this broker.
-    #[boxed]
     pub async fn call_local(self, request: Request) -> Response {
         let log = match (&request, request.transactional_id()) {
             (Request::Init(_), Some(id)) => self.begin(id).await,
@@ -100,7 +97,6 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// The coordinator rejects the request or is unreachable.
-    #[boxed]
     pub async fn call(self, request: TransactionRequest) -> Result<TransactionResponse, Refusal> {
         let id = match &request {
             TransactionRequest::Begin { id, .. }
@@ -141,7 +137,6 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// A coordinator cannot be loaded.
-    #[boxed]
     pub async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Refusal> {
         let mut all = Vec::new();
         let filter = filter.clone();
