@@ -53,7 +53,7 @@ impl HyperStream {
         let mut socket = Socket::new(stream, timeout)?;
         let tls = match identity {
             Some(identity) if socket.begins_tls().await? => {
-                let config = identity.config();
+                let (config, _) = identity.for_connection();
                 let mut tls = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
                 poll_fn(|cx| socket.poll_handshake(cx, &mut tls)).await?;
                 Some(tls)

@@ -4,8 +4,7 @@
 //! The executor's ring waits for readiness ([`millrace_runtime`]), and plain system calls transfer
 //! the bytes.
 //!
-//! Invariant: an idle connection has one entry in the ring and no receive buffer, except for
-//! 4 KiB in rustls if it is encrypted.
+//! Invariant: an idle connection has one entry in the ring and no receive buffer.
 
 mod buffer_pool;
 mod client;

@@ -1,7 +1,7 @@
 //! A queue of chunks waiting to be written.
 
 use bytes::{Buf, Bytes};
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 use std::io::IoSlice;
 
 /// Maximum chunks per system call. The kernel's limit is 1,024.
@@ -43,13 +43,12 @@ impl Rope {
             .count()
     }
 
-    /// Returns the chunks of the first `len` bytes, or all chunks if the rope is shorter.
-    pub(super) fn prefix(&self, mut len: usize) -> impl Iterator<Item = &[u8]> {
-        self.chunks.iter().map_while(move |chunk| {
-            let part = &chunk[..len.min(chunk.len())];
-            len -= part.len();
-            (!part.is_empty()).then_some(part)
-        })
+    /// Returns a cursor at the first byte.
+    pub(super) fn cursor(&self) -> RopeCursor<'_> {
+        RopeCursor {
+            current: &[],
+            later: self.chunks.iter(),
+        }
     }
 
     /// Removes `written` bytes from the front.
@@ -77,6 +76,25 @@ impl Rope {
 impl Extend<Bytes> for Rope {
     fn extend<T: IntoIterator<Item = Bytes>>(&mut self, chunks: T) {
         chunks.into_iter().for_each(|chunk| self.push(chunk));
+    }
+}
+
+/// Reads a rope without removing its bytes.
+pub(super) struct RopeCursor<'a> {
+    current: &'a [u8],
+    later: vec_deque::Iter<'a, Bytes>,
+}
+
+impl RopeCursor<'_> {
+    /// Appends the next `len` bytes to `out`.
+    pub(super) fn copy_to(&mut self, out: &mut Vec<u8>, mut len: usize) {
+        while len > self.current.len() {
+            out.extend_from_slice(self.current);
+            len -= self.current.len();
+            self.current = self.later.next().expect("the rope has `len` more bytes");
+        }
+        out.extend_from_slice(&self.current[..len]);
+        self.current = &self.current[len..];
     }
 }
 

@@ -42,8 +42,8 @@ pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
 pub use options::{ClientAuth, KeySource, Password, TlsOptions, TlsVersion, TrustSource};
 pub use outgoing::ClientTls;
-pub(crate) use over_tcp::is_brokers;
 pub use over_tcp::{Ends, TcpIdentity};
+pub(crate) use over_tcp::{ServerNameCell, is_brokers};
 pub use peers::{PeerFault, PeerFiles, PeerIdentity, proven_peer};
 pub use validity::certificate_ends;
 

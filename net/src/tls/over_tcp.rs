@@ -1,7 +1,7 @@
 //! The TLS configuration of a listener for TCP clients. It supports TLS 1.2 as well as 1.3 because
 //! some Kafka clients lack 1.3.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use millrace_security::certificate::Certificate;
 use rustls::ServerConfig;
@@ -80,6 +80,7 @@ impl TcpIdentity {
         };
         let mut config = builder.with_cert_resolver(Arc::new(Resolver {
             shown: shown.clone(),
+            called: ServerNameCell::default(),
         }));
         // Most clients prefer AES-256 only because of library defaults, and it costs 50% more.
         config.ignore_client_order = true;
@@ -87,6 +88,8 @@ impl TcpIdentity {
         // shared by all shards.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
+        // `TlsLayer` encrypts records itself after the handshake.
+        config.enable_secret_extraction = true;
         Ok(Self {
             config: Arc::new(config),
             shown,
@@ -124,20 +127,41 @@ impl TcpIdentity {
         self.shown.current().over_tcp.fingerprint
     }
 
-    /// Returns the configuration for a new connection.
-    pub(crate) fn config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.config)
+    /// Returns the configuration for one connection, and the cell that will receive its SNI.
+    pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, ServerNameCell) {
+        let called = ServerNameCell::default();
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver = Arc::new(Resolver {
+            shown: self.shown.clone(),
+            called: called.clone(),
+        });
+        (Arc::new(config), called)
     }
 }
 
-/// Supplies the current certificate.
+/// The server name (SNI) that a client requested, set during the handshake.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServerNameCell(Arc<OnceLock<String>>);
+
+impl ServerNameCell {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.0.get().map(String::as_str)
+    }
+}
+
+/// Supplies the current certificate and records the client's SNI.
 #[derive(Debug)]
 struct Resolver {
     shown: ServerIdentity,
+    called: ServerNameCell,
 }
 
 impl ResolvesServerCert for Resolver {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if let Some(name) = hello.server_name() {
+            // A retried hello repeats the same name.
+            let _ = self.called.0.set(name.to_ascii_lowercase());
+        }
         Some(Arc::clone(&self.shown.current().over_tcp.key))
     }
 }

@@ -1,40 +1,40 @@
 //! The TLS layer of a TCP connection.
 //!
-//! rustls implements the protocol, and this module connects it to the socket. rustls reads as little
-//! as 4 KiB at a time, so it is fed from a larger buffer. That buffer belongs to the thread, and a
-//! connection holds it only while it has unprocessed bytes. All TLS state moves with the connection
-//! to another executor.
+//! rustls performs the [`handshake`]. Afterwards, [`records`] encrypts and decrypts in place,
+//! because rustls would allocate and copy each record. This file connects both to the socket.
+//!
+//! All TLS state moves with the connection to another executor. The buffers belong to the thread,
+//! and a connection holds one only while it has unprocessed bytes.
 //!
 //! **Invariant:** bytes are removed from the writer's rope only when the kernel has accepted their
 //! ciphertext, so an empty rope has been sent. Unsent ciphertext is kept, never encrypted again.
 //!
-//! **Invariant:** rustls processes one record at a time, and only when it holds no plaintext.
-//!
-//! **Invariant:** nothing is decrypted or encrypted after invalid input or [`TlsLayer::close`].
+//! **Invariant:** invalid input drops the keys, so nothing is decrypted or encrypted after it.
 
+mod cipher;
+mod error;
+mod handshake;
+mod records;
 #[cfg(test)]
 mod tests;
 
 use std::cell::RefCell;
-use std::fmt;
-use std::io::{self, BufRead as _, ErrorKind, IoSlice, Read, Write};
+use std::io::{self, ErrorKind, IoSlice};
+use std::ops::Range;
+use std::{fmt, mem};
 
-use bytes::{Buf as _, BytesMut};
-use rustls::{CertificateError, ProtocolVersion, ServerConnection};
+use bytes::{Buf as _, Bytes, BytesMut};
+use rustls::AlertDescription;
+use rustls_pki_types::CertificateDer;
 
+use self::cipher::{RECORD_LEN, WIRE_LEN, wire_len};
+use self::handshake::Handshake;
+use self::records::{Input, RecordLayer};
 use super::buffer_pool::BufferPool;
 use super::connection::Room;
 use super::rope::Rope;
 use super::socket::TcpSocket;
-use crate::tls::{TcpIdentity, is_brokers};
-
-const HEADER_LEN: usize = 5;
-
-/// Maximum plaintext size of a record.
-const RECORD_LEN: usize = 16 << 10;
-
-/// Maximum wire size of a record (RFC 5246 section 6.2.3). rustls rejects a header that exceeds it.
-const WIRE_LEN: usize = HEADER_LEN + RECORD_LEN + 2048;
+use crate::tls::{ServerNameCell, TcpIdentity, is_brokers};
 
 /// Bytes read from the socket at a time.
 const READ_LEN: usize = 64 << 10;
@@ -44,101 +44,88 @@ const READ_LEN: usize = 64 << 10;
 const MAX_READ_OVERHEAD: usize = 32 << 10;
 const _: () = assert!(MAX_READ_OVERHEAD > WIRE_LEN);
 
-/// Limits on consecutive records without application data, during and after the handshake. They cost
-/// CPU time that no quota accounts for. rustls limits each kind of record, but not a mix of kinds.
-const MAX_HANDSHAKE_RECORDS: usize = 512;
-const MAX_RECORDS_WITHOUT_DATA: usize = 32;
-
 /// Bounds of the records encrypted for one send. The number doubles while the socket accepts them
-/// all. It returns to the minimum otherwise, because the connection must keep the rest.
+/// all. It returns to the minimum otherwise, because the connection must keep a copy of the rest.
 const MIN_RECORDS_PER_SEND: usize = 4;
 const MAX_RECORDS_PER_SEND: usize = 16;
 
-/// Bytes sent between two key updates of TLS 1.3. After reading 128 GiB with one key, Java requests
-/// an update after every record until the new key arrives, and rustls rejects the 33rd request.
-const KEY_UPDATE_INTERVAL: u64 = 120 << 30;
-
 thread_local! {
+    /// The records of one send.
+    static OUTPUT: RefCell<Vec<u8>> = RefCell::default();
     /// Each buffer has room for an incomplete record and one read.
     static INPUT: RefCell<BufferPool<{ WIRE_LEN + READ_LEN }>> = RefCell::default();
 }
 
 /// The TLS state and buffers of one connection.
 pub struct TlsLayer {
-    connection: Box<ServerConnection>,
-    state: State,
-    /// Received bytes, from the start of the first record that is not processed yet.
+    phase: Phase,
+    called: ServerNameCell,
+    client_certificate: Option<CertificateDer<'static>>,
+    /// Received records. Only the first can be decrypted already.
     arrived: BytesMut,
-    /// The number of those bytes that rustls has copied.
-    fed_len: usize,
-    /// The unread plaintext that rustls holds.
-    plaintext_len: usize,
-    /// The unsent ciphertext that rustls holds, without a final alert.
-    unsent_len: usize,
-    /// The number of bytes of the writer's rope that this ciphertext contains.
+    /// The wire size of that decrypted record, or 0.
+    decrypted_len: usize,
+    /// The position of its unread plaintext.
+    plain: Range<usize>,
+    /// Encrypted records that are not sent yet.
+    leaving: Rope,
+    /// The number of bytes of the writer's rope that those records contain.
     owed: usize,
     records_per_send: usize,
-    records_without_data: usize,
-    sent_since_key_update: u64,
-    /// Whether no more input is accepted, because either side has closed the connection.
+    /// Whether the client has closed its side.
     has_ended: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Open,
-    Closed,
+enum Phase {
+    Handshake(Box<Handshake>),
+    Established(Box<RecordLayer>),
     Failed,
 }
 
 impl TlsLayer {
     /// Starts the handshake with the client's first bytes.
     pub(super) fn begin(identity: &TcpIdentity, arrived: BytesMut) -> io::Result<Self> {
-        let mut connection = ServerConnection::new(identity.config()).map_err(io::Error::other)?;
-        // `records_per_send` limits the output instead.
-        connection.set_buffer_limit(None);
+        let (config, called) = identity.for_connection();
         Ok(Self {
-            connection: Box::new(connection),
-            state: State::Open,
+            phase: Phase::Handshake(Box::new(Handshake::new(config)?)),
+            called,
+            client_certificate: None,
             arrived,
-            fed_len: 0,
-            plaintext_len: 0,
-            unsent_len: 0,
+            decrypted_len: 0,
+            plain: 0..0,
+            leaving: Rope::default(),
             owed: 0,
             records_per_send: MIN_RECORDS_PER_SEND,
-            records_without_data: 0,
-            sent_since_key_update: 0,
             has_ended: false,
         })
     }
 
     /// Returns the client's verified certificate. Broker certificates are excluded.
     pub(super) fn client_certificate(&self) -> Option<&[u8]> {
-        let certificate = self.connection.peer_certificates()?.first()?;
-        let is_valid = !self.connection.is_handshaking() && !is_brokers(certificate);
-        is_valid.then_some(certificate.as_ref())
+        let certificate = self.client_certificate.as_ref()?;
+        (!is_brokers(certificate)).then_some(certificate.as_ref())
     }
 
-    /// Returns the server name (SNI) that the client requested, in lower case.
+    /// Returns the server name (SNI) that the client requested.
     pub(super) fn server_name(&self) -> Option<&str> {
-        self.connection.server_name()
+        self.called.name()
     }
 
     /// Returns the number of bytes received but not read yet.
     pub(super) fn here(&self) -> usize {
-        self.plaintext_len + self.arrived.len()
+        self.arrived.len()
     }
 
     /// Returns whether a read makes progress without new bytes from the socket.
     pub(super) fn is_readable(&self) -> bool {
-        let has_input = self.plaintext_len > 0 || self.fed_len < self.arrived.len();
-        self.has_ended || (has_input && self.state != State::Failed)
+        let has_record = wire_len(&self.arrived).is_some_and(|len| len <= self.arrived.len());
+        self.has_ended || (has_record && matches!(self.phase, Phase::Established(_)))
     }
 
     /// Returns whether records are queued that no writer waits to send, such as the rest of a long
     /// handshake. The next read sends them.
     pub(super) fn has_unsent_messages(&self) -> bool {
-        self.owed == 0 && self.connection.wants_write()
+        self.owed == 0 && !self.leaving.is_empty()
     }
 
     /// Like [`TcpSocket::receive`], but returns decrypted bytes.
@@ -147,13 +134,11 @@ impl TlsLayer {
         socket: &TcpSocket,
         rooms: [Room<'_>; N],
     ) -> io::Result<Option<usize>> {
-        if self.state == State::Failed {
-            return Err(ErrorKind::NotConnected.into());
-        }
         let read = self.fill(socket, rooms);
-        self.release_buffers();
+        // An idle connection holds no buffer.
+        INPUT.with_borrow_mut(|pool| pool.reclaim(&mut self.arrived));
         // After an error, this sends the alert.
-        let flushed = self.flush(socket, 0);
+        let flushed = self.flush(socket);
         let read = read?;
         flushed?;
         match read {
@@ -169,44 +154,28 @@ impl TlsLayer {
     pub(super) fn write(&mut self, socket: &TcpSocket, rope: &mut Rope) -> io::Result<usize> {
         let mut written = 0;
         loop {
-            // Without `MSG_MORE`, each send would end a TCP segment.
-            let flags = match self.owed < rope.len() {
-                true => libc::MSG_MORE,
-                false => 0,
-            };
-            let is_flushed = self.flush(socket, flags)?;
+            let is_flushed = self.flush(socket)?;
             // Ciphertext is never shorter than its plaintext. Partial progress counts, so that a
             // slow client does not look stalled.
-            let sent = self.owed.saturating_sub(self.unsent_len);
+            let sent = self.owed.saturating_sub(self.leaving.len());
             rope.advance(sent);
             self.owed -= sent;
             written += sent;
-            if !is_flushed {
-                self.records_per_send = MIN_RECORDS_PER_SEND;
+            if !is_flushed || rope.is_empty() {
                 return Ok(written);
             }
-            if rope.is_empty() {
-                return Ok(written);
-            }
-            if self.state != State::Open || self.connection.is_handshaking() {
-                return Err(ErrorKind::NotConnected.into());
-            }
-            self.encrypt(rope)
-                .inspect_err(|_| self.state = State::Failed)?;
+            OUTPUT.with_borrow_mut(|out| self.encrypt(socket, rope, out))?;
         }
     }
 
-    /// Ends the input, and sends `close_notify` if the socket can accept it now.
+    /// Sends `close_notify` if the socket can accept it now.
     pub(super) fn close(&mut self, socket: &TcpSocket) {
-        if self.state == State::Open {
-            self.state = State::Closed;
-            self.end_input();
-            if !self.connection.is_handshaking() {
-                self.connection.send_close_notify();
-            }
+        if let Phase::Established(records) = &mut self.phase {
+            let alert = records.close(AlertDescription::CloseNotify);
+            self.leaving.push(alert.into());
         }
         // Ignore errors because the connection is closing anyway.
-        let _ = self.flush(socket, 0);
+        let _ = self.flush(socket);
     }
 
     /// Returns the number of bytes put into the rooms. Unless they are full, no complete record
@@ -221,13 +190,12 @@ impl TlsLayer {
         let mut is_drained = false;
         for mut room in rooms {
             while room.spare_len() > 0 {
-                if self.plaintext_len > 0 {
-                    read += self.take_plaintext(&mut room)?;
-                } else if self.fed_len < self.arrived.len() {
-                    self.feed().inspect_err(|_| self.state = State::Failed)?;
-                } else if self.has_ended || is_drained || received > read + MAX_READ_OVERHEAD {
-                    return Ok(read);
-                } else {
+                if self.decrypted_len > 0 {
+                    read += self.take_plaintext(&mut room);
+                } else if !self.step().inspect_err(|_| self.phase = Phase::Failed)? {
+                    if self.has_ended || is_drained || received > read + MAX_READ_OVERHEAD {
+                        return Ok(read);
+                    }
                     received += self.receive(socket, &mut is_drained)?;
                 }
             }
@@ -235,65 +203,49 @@ impl TlsLayer {
         Ok(read)
     }
 
-    fn take_plaintext(&mut self, room: &mut Room<'_>) -> io::Result<usize> {
-        let mut reader = self.connection.reader();
-        let taken = room.put(reader.fill_buf()?);
-        reader.consume(taken);
-        self.plaintext_len -= taken;
-        Ok(taken)
+    fn take_plaintext(&mut self, room: &mut Room<'_>) -> usize {
+        let taken = room.put(&self.arrived[self.plain.clone()]);
+        self.plain.start += taken;
+        if self.plain.is_empty() {
+            self.arrived.advance(mem::take(&mut self.decrypted_len));
+        }
+        taken
     }
 
-    /// Passes more of the first record to rustls. An incomplete record is passed too, so that an
-    /// invalid header is rejected at once.
-    fn feed(&mut self) -> io::Result<()> {
-        let was_handshaking = self.connection.is_handshaking();
-        // rustls assumes the type and version of an encrypted TLS 1.3 record instead of checking them.
-        let is_unexpected = self.arrived.get(..3).is_some_and(|it| it != [23, 3, 3]);
-        if is_unexpected && !was_handshaking && self.is_tls13() {
-            return Err(invalid_data("received an invalid TLS record header"));
-        }
-        let record_len = wire_len(&self.arrived).unwrap_or(HEADER_LEN);
-        // rustls shrinks its buffer whenever it is empty, and moves all bytes that follow a record.
-        // Exactly one byte of the next record avoids both costs.
-        let end = self.arrived.len().min(record_len + 1);
-        let mut input = &self.arrived[self.fed_len..end];
-        self.fed_len += self.connection.read_tls(&mut input)?;
-        self.process()?;
-        if self.fed_len < record_len {
-            return Ok(());
-        }
-        self.arrived.advance(record_len);
-        self.fed_len -= record_len;
-        self.records_without_data += 1;
-        let limit = match self.connection.is_handshaking() {
-            true => MAX_HANDSHAKE_RECORDS,
-            false if was_handshaking || self.plaintext_len > 0 => {
-                self.records_without_data = 0;
-                return Ok(());
+    /// Completes the handshake or decrypts the next record. Returns false if that needs more bytes.
+    fn step(&mut self) -> io::Result<bool> {
+        match &mut self.phase {
+            Phase::Handshake(handshake) => {
+                let is_complete = handshake.advance(&mut self.arrived, &mut self.leaving)?;
+                if is_complete
+                    && let Phase::Handshake(handshake) =
+                        mem::replace(&mut self.phase, Phase::Failed)
+                {
+                    self.client_certificate = handshake.client_certificate().cloned();
+                    self.phase = Phase::Established(Box::new(handshake.finish()?));
+                }
+                Ok(is_complete)
             }
-            false => MAX_RECORDS_WITHOUT_DATA,
-        };
-        if self.records_without_data > limit {
-            return Err(invalid_data("received too many TLS records without data"));
+            Phase::Established(records) => match records.open(&mut self.arrived) {
+                Ok(Input::Incomplete) => Ok(false),
+                Ok(Input::Record { len, data }) => {
+                    (self.decrypted_len, self.plain) = (len, data);
+                    Ok(true)
+                }
+                Ok(Input::End) => {
+                    self.has_ended = true;
+                    self.arrived.clear();
+                    Ok(false)
+                }
+                Err(error) => {
+                    if let Some(alert) = error.alert() {
+                        self.leaving.push(records.close(alert).into());
+                    }
+                    Err(error.into())
+                }
+            },
+            Phase::Failed => Err(ErrorKind::NotConnected.into()),
         }
-        Ok(())
-    }
-
-    /// Lets rustls process its input, and records what it then holds.
-    fn process(&mut self) -> io::Result<()> {
-        let buffered = self.connection.process_new_packets().map_err(io_error)?;
-        self.plaintext_len = buffered.plaintext_bytes_to_read();
-        self.unsent_len = buffered.tls_bytes_to_write();
-        if buffered.peer_has_closed() {
-            self.end_input();
-        }
-        Ok(())
-    }
-
-    fn end_input(&mut self) {
-        self.has_ended = true;
-        self.arrived.clear();
-        self.fed_len = 0;
     }
 
     /// Reads more records and returns the byte count.
@@ -317,107 +269,59 @@ impl TlsLayer {
         Ok(len)
     }
 
-    /// Releases the input buffers if they are empty, so that an idle connection holds little memory.
-    fn release_buffers(&mut self) {
-        if self.arrived.is_empty() {
-            INPUT.with_borrow_mut(|pool| pool.reclaim(&mut self.arrived));
-            // rustls shrinks its buffer to 4 KiB only at the start of a read.
-            let _ = self.connection.read_tls(&mut NoInput);
+    /// Encrypts the next bytes and sends as much as the socket accepts. No records may be queued.
+    fn encrypt(&mut self, socket: &TcpSocket, rope: &Rope, out: &mut Vec<u8>) -> io::Result<()> {
+        let records = match &mut self.phase {
+            Phase::Established(records) if !records.is_closed() => records,
+            _ => return Err(ErrorKind::NotConnected.into()),
+        };
+        let most = self.records_per_send;
+        out.clear();
+        out.reserve_exact(most * WIRE_LEN);
+        let (mut cursor, mut owed) = (rope.cursor(), 0);
+        while owed < rope.len().min(most * RECORD_LEN) {
+            let len = RECORD_LEN.min(rope.len() - owed);
+            match records.seal(out, |out| cursor.copy_to(out, len)) {
+                Ok(()) => owed += len,
+                Err(error) if out.is_empty() => return Err(error.into()),
+                // Send the earlier records first. The next call fails again.
+                Err(_) => break,
+            }
         }
-    }
-
-    /// Encrypts the first bytes of `rope`. No records may be queued.
-    fn encrypt(&mut self, rope: &Rope) -> io::Result<()> {
-        if self.sent_since_key_update >= KEY_UPDATE_INTERVAL && self.is_tls13() {
-            self.connection.refresh_traffic_keys().map_err(io_error)?;
-            self.sent_since_key_update = 0;
+        // Without `MSG_MORE`, each write would end a TCP segment.
+        let flags = match owed < rope.len() {
+            true => libc::MSG_MORE,
+            false => 0,
+        };
+        let sent = socket.send(&[IoSlice::new(out)], flags);
+        // The client could not decrypt anything that follows a lost record.
+        let sent = sent
+            .inspect_err(|_| self.phase = Phase::Failed)?
+            .unwrap_or(0);
+        self.owed = owed;
+        if sent < out.len() {
+            self.records_per_send = MIN_RECORDS_PER_SEND;
+        } else if owed == most * RECORD_LEN {
+            self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * most);
         }
-        let most = self.records_per_send * RECORD_LEN;
-        let slices: Vec<_> = rope.prefix(most).map(IoSlice::new).collect();
-        let len = self.connection.writer().write_vectored(&slices)?;
-        self.process()?;
-        // When a TLS 1.2 key is exhausted, rustls reports success but queues only `close_notify`.
-        if self.unsent_len <= len {
-            return Err(invalid_data("the TLS key has reached its record limit"));
-        }
-        self.owed = len;
-        self.sent_since_key_update += len as u64;
-        if len == most {
-            self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * self.records_per_send);
-        }
+        self.leaving.push(Bytes::copy_from_slice(&out[sent..]));
         Ok(())
     }
 
-    /// Sends the queued records with the `sendmsg` flags. Returns whether all were sent.
-    fn flush(&mut self, socket: &TcpSocket, flags: libc::c_int) -> io::Result<bool> {
-        let mut writer = SocketWriter { socket, flags };
-        while self.connection.wants_write() {
-            match self.connection.write_tls(&mut writer) {
-                Ok(sent) => self.unsent_len = self.unsent_len.saturating_sub(sent),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
-                Err(error) => return Err(error),
+    /// Sends the queued records. Returns whether all were sent.
+    fn flush(&mut self, socket: &TcpSocket) -> io::Result<bool> {
+        while !self.leaving.is_empty() {
+            match socket.send_rope(&self.leaving)? {
+                Some(sent) => self.leaving.advance(sent),
+                None => return Ok(false),
             }
         }
         Ok(true)
-    }
-
-    fn is_tls13(&self) -> bool {
-        self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3)
     }
 }
 
 impl fmt::Debug for TlsLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsLayer").finish_non_exhaustive()
-    }
-}
-
-/// A reader that never has bytes. An empty slice would signal the end of the stream to rustls.
-struct NoInput;
-
-impl Read for NoInput {
-    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-        Err(ErrorKind::WouldBlock.into())
-    }
-}
-
-/// Sends the records of rustls in one system call, without copying them.
-struct SocketWriter<'a> {
-    socket: &'a TcpSocket,
-    flags: libc::c_int,
-}
-
-impl Write for SocketWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_vectored(&[IoSlice::new(bytes)])
-    }
-
-    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let sent = self.socket.send(slices, self.flags)?;
-        sent.ok_or_else(|| ErrorKind::WouldBlock.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Returns the wire size of the first record in `bytes`, if its header is complete.
-fn wire_len(bytes: &[u8]) -> Option<usize> {
-    let [.., high, low] = *bytes.first_chunk::<HEADER_LEN>()?;
-    Some(HEADER_LEN + usize::from(u16::from_be_bytes([high, low])))
-}
-
-fn invalid_data(message: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, message)
-}
-
-fn io_error(error: rustls::Error) -> io::Error {
-    match error {
-        // rustls would print the reason inside the names of its wrappers.
-        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
-            invalid_data(&format!("invalid peer certificate: {reason}"))
-        }
-        error => io::Error::new(ErrorKind::InvalidData, error),
     }
 }

@@ -102,7 +102,7 @@ fn handshake(
     key: Option<Arc<CertifiedKey>>,
 ) -> Result<Connection, Error> {
     let mut client = client(version, key)?.into();
-    let mut server: Connection = ServerConnection::new(listener.config())?.into();
+    let mut server: Connection = ServerConnection::new(listener.for_connection().0)?.into();
     for _ in 0..2 {
         transfer(&mut client, &mut server)?;
         transfer(&mut server, &mut client)?;

@@ -164,7 +164,7 @@ fn random(seed: u64, len: usize) -> Bytes {
 }
 
 #[test]
-fn a_mebibyte_takes_bounded_allocations_and_four_sends() {
+fn a_mebibyte_takes_no_allocation_and_four_sends() {
     for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
         let costs = [
             pair.cost(1 << 10, |pair, message| pair.request(message)),
@@ -172,26 +172,19 @@ fn a_mebibyte_takes_bounded_allocations_and_four_sends() {
             pair.cost(1 << 10, Pair::respond),
             pair.cost(256 << 10, Pair::respond),
         ];
-        assert_eq!(costs.map(|(_, sends)| sends), [0, 0, 1024, 4]);
-        // rustls allocates each record once. Its input buffer grows once per long request, not once
-        // per record, and each send lists its chunks.
-        let ceilings = [5 * MIB / 4, 9 * MIB / 4, 2 * MIB, 5 * MIB / 4];
-        for ((allocated, _), ceiling) in costs.into_iter().zip(ceilings) {
-            assert!(allocated <= ceiling, "{costs:?}");
-        }
+        assert_eq!(costs, [(0, 0), (0, 0), (0, 1024), (0, 4)]);
     }
 }
 
 #[test]
-fn an_idle_connection_holds_only_the_minimum_buffer_of_rustls() {
-    let identity = load(&TlsOptions::default()).unwrap();
-    let mut pair = Pair::start(&identity, &TLS13, 16 << 10).establish();
+fn an_idle_connection_holds_no_buffer() {
+    let mut pair = Pair::new(&TLS13, 16 << 10);
     pair.request(&random(1, 100_000));
     pair.respond(&random(2, MIB));
     let before = live_bytes();
     drop(pair.server);
     let held = before - live_bytes();
-    assert!(held < 12 << 10, "{held}");
+    assert!(held < 8 << 10, "{held}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Feeds seeded mutations of valid input to a connection, during and after its handshake.
+//! Feeds seeded mutations of valid input to the handshake and the record layer.
 
 use std::io::ErrorKind;
 
@@ -62,6 +62,34 @@ fn mutated_ciphertext_yields_exactly_the_records_before_the_change() {
             rest = later;
         }
         assert_eq!(send(&mut pair, &bytes, rng).0, expected);
+    });
+}
+
+#[test]
+fn mutated_messages_with_valid_tags_yield_only_application_data() {
+    let messages: [(u8, &[u8]); 5] = [
+        (21, &[1, 90]),
+        (22, &[24, 0, 0, 1, 1]),
+        (22, &[24, 0]),
+        (22, &[0, 1, 0]),
+        (23, b"data\0"),
+    ];
+    for_each_seed(|pair, rng| {
+        let mut pair = pair.establish();
+        loop {
+            let (content_type, message) = rng.choice(messages).unwrap();
+            let mut message = message.to_vec();
+            (0..rng.u8(..2)).for_each(|_| mutate(&mut message, rng));
+            let record = pair.craft(&[(content_type.into(), &message)]);
+            let (plain, is_open) = send(&mut pair, &record, rng);
+            match is_open && content_type == 23 {
+                true => assert_eq!(plain, message),
+                false => assert!(plain.is_empty()),
+            }
+            if !is_open {
+                break;
+            }
+        }
     });
 }
 

@@ -4,90 +4,39 @@ use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::sync::{Arc, OnceLock};
 
-use rustls::ContentType::{self, Alert, ApplicationData};
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
-use rustls::crypto::ring::{cipher_suite, default_provider};
-use rustls::crypto::tls13::{OkmBlock, expand};
-use rustls::{
-    AlertDescription, CipherSuite, CipherSuiteCommon, ProtocolVersion, ServerConfig,
-    ServerConnection, SupportedCipherSuite, Tls12CipherSuite,
+use rustls::AlertDescription::{
+    self, BadRecordMac, DecodeError, IllegalParameter, InternalError, NoRenegotiation,
+    RecordOverflow, UnexpectedMessage,
 };
+use rustls::ContentType::{self, Alert, ApplicationData, ChangeCipherSpec, Handshake};
+use rustls::crypto::tls13::{OkmBlock, expand};
 
 use super::*;
-use crate::tcp::tls::{KEY_UPDATE_INTERVAL, MAX_RECORDS_WITHOUT_DATA, RECORD_LEN, wire_len};
+use crate::tcp::tls::cipher::{Cipher, RECORD_LEN, wire_len};
+use crate::tcp::tls::records::{MAX_RECORDS_WITHOUT_DATA, RecordLayer};
+use crate::tcp::tls::{Phase, handshake};
 
 /// In TLS 1.3 this type is one byte of padding, so the plaintext supplies the real type.
 const PADDED: ContentType = ContentType::Unknown(0);
 
 type Plaintext<'a> = (ContentType, &'a [u8]);
 
-/// Encrypts TLS 1.3 records that a rustls client would not send, with that client's key.
-struct RawClient {
-    encrypter: Box<dyn MessageEncrypter>,
-    sequence: u64,
-}
-
-impl RawClient {
-    /// Runs a handshake up to the client's Finished, and takes the secret with the key log `label`.
-    fn start(label: &'static str) -> (Self, Pair) {
-        let identity = load_with_suite(CipherSuite::TLS13_AES_256_GCM_SHA384);
-        let secret = Arc::new(ClientSecret(label, OnceLock::new()));
-        let mut config = ServerConfig::clone(&identity.config());
-        config.key_log = secret.clone();
-        let mut pair = Pair::start(&identity, &TLS13, MIB).with_config(config);
-        pair.request(&[]);
-        pair.client_reads(&mut Vec::new());
-        let suite = cipher_suite::TLS13_AES_256_GCM_SHA384.tls13().unwrap();
-        let secret = OkmBlock::new(secret.1.get().unwrap());
-        let expander = suite.hkdf_provider.expander_for_okm(&secret);
-        let key: [u8; 32] = expand::<_, 32>(&*expander, &[b"\0\x20\x09tls13 key\0"]);
-        let iv: [u8; 12] = expand::<_, 12>(&*expander, &[b"\0\x0c\x08tls13 iv\0"]);
-        let client = Self {
-            encrypter: suite.aead_alg.encrypter(key.into(), iv.into()),
-            sequence: 0,
-        };
-        (client, pair)
+impl Pair {
+    fn records(&mut self) -> &mut RecordLayer {
+        match &mut self.server.phase {
+            Phase::Established(records) => records,
+            _ => panic!("the connection is not established"),
+        }
     }
 
-    fn established() -> (Self, Pair) {
-        let (client, pair) = Self::start("CLIENT_TRAFFIC_SECRET_0");
-        (client, pair.establish())
-    }
-
-    fn encrypt(&mut self, records: &[Plaintext<'_>]) -> Vec<u8> {
-        let mut out = Vec::new();
-        for &(typ, plain) in records {
-            let message = OutboundPlainMessage {
-                typ,
-                version: ProtocolVersion::TLSv1_2,
-                payload: plain.into(),
-            };
-            let record = self.encrypter.encrypt(message, self.sequence).unwrap();
-            out.extend(record.encode());
-            self.sequence += 1;
+    /// Encrypts records that rustls would not send, with the client's current key.
+    pub(super) fn craft(&mut self, records: &[Plaintext<'_>]) -> Vec<u8> {
+        let (mut cipher, mut out) = (self.records().receiving().duplicate(), Vec::new());
+        for (content_type, plain) in records {
+            let fill = |out: &mut Vec<u8>| out.extend_from_slice(plain);
+            cipher.seal(*content_type, &mut out, fill).unwrap();
         }
         out
-    }
-}
-
-/// Captures the secret with one label.
-#[derive(Debug)]
-struct ClientSecret(&'static str, OnceLock<Vec<u8>>);
-
-impl rustls::KeyLog for ClientSecret {
-    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
-        if label == self.0 {
-            self.1.get_or_init(|| secret.to_vec());
-        }
-    }
-}
-
-impl Pair {
-    fn with_config(mut self, config: ServerConfig) -> Self {
-        *self.server.connection = ServerConnection::new(Arc::new(config)).unwrap();
-        self.server.connection.set_buffer_limit(None);
-        self
     }
 
     /// Sends `records`. Returns the plaintext, and the result of the first read that had none.
@@ -181,55 +130,120 @@ fn every_suite_survives_fragmentation_and_key_updates() {
 }
 
 #[test]
-fn a_corrupted_record_gets_an_alert_and_ends_the_plaintext() {
-    for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
-        let mut records = pair.encrypt(b"a");
-        *records.last_mut().unwrap() ^= 1;
-        records.extend(pair.encrypt(b"b"));
-        pair.assert_rejects(&records, Some(AlertDescription::BadRecordMac));
-    }
-}
-
-#[test]
-fn a_record_with_a_changed_type_or_version_is_rejected() {
-    for version in [&TLS12, &TLS13] {
-        for at in 0..3 {
-            let mut pair = Pair::new(version, MIB);
-            let mut record = pair.encrypt(b"a");
-            record[at] ^= 1;
-            let (plain, last) = pair.feed(&record);
-            assert!(plain.is_empty());
+fn no_plaintext_is_returned_from_or_after_a_corrupted_record() {
+    let mut rng = fastrand::Rng::with_seed(2);
+    for suite in ALL_CIPHER_SUITES {
+        let identity = load_with_suite(suite.suite());
+        // This covers each byte of the shortest record in any format.
+        for at in 0..30 {
+            let mut pair = Pair::start(&identity, suite.version(), MIB).establish();
+            let (first, mut second) = (pair.encrypt(b"a"), pair.encrypt(b"b"));
+            let at = at % second.len();
+            second[at] ^= 1 << rng.u8(..8);
+            let third = pair.encrypt(&[0; 2 * RECORD_LEN]);
+            let (plain, last) = pair.feed(&[first, second, third].concat());
+            assert_eq!(plain, "a");
             assert_eq!(last.unwrap_err().kind(), ErrorKind::InvalidData);
         }
     }
 }
 
 #[test]
-fn an_invalid_header_is_rejected_without_its_record() {
-    let pair = Pair::new(&TLS13, MIB);
-    pair.assert_rejects(&[23, 3, 3, 255, 255], Some(AlertDescription::DecodeError));
+fn replayed_and_reordered_records_are_rejected() {
+    for is_replay in [false, true] {
+        for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
+            let mut record = pair.encrypt(b"a");
+            match is_replay {
+                true => pair.assert_accepts(&record, b"a"),
+                false => record = pair.encrypt(b"b"),
+            }
+            pair.assert_rejects(&record, Some(BadRecordMac));
+        }
+    }
 }
 
 #[test]
-fn consecutive_records_without_data_are_limited() {
-    let (mut client, mut pair) = RawClient::established();
-    let mut records = vec![(ApplicationData, &[][..]); MAX_RECORDS_WITHOUT_DATA];
-    // The warning resets the count of empty records in rustls.
-    records[1] = (Alert, &[1, 90]);
-    for _ in 0..2 {
-        pair.assert_accepts(&client.encrypt(&records), &[]);
-        pair.assert_accepts(&client.encrypt(&[(ApplicationData, b"a")]), b"a");
+fn invalid_messages_get_their_alert() {
+    let check = |version, records: &[Plaintext<'_>], alert| {
+        let mut pair = Pair::new(version, MIB);
+        let records = pair.craft(&[records, &[(ApplicationData, b"later")]].concat());
+        pair.assert_rejects(&records, alert);
+    };
+    let unexpected = Some(UnexpectedMessage);
+    for version in [&TLS12, &TLS13] {
+        check(
+            version,
+            &[(ApplicationData, &[1; RECORD_LEN + 1])],
+            Some(RecordOverflow),
+        );
+        check(version, &[(ChangeCipherSpec, &[1])], unexpected);
+        check(version, &[(ContentType::Heartbeat, &[1])], unexpected);
+        check(version, &[(Handshake, &[])], unexpected);
+        check(version, &[(Alert, &[])], unexpected);
+        check(version, &[(Alert, &[1])], Some(DecodeError));
+        check(version, &[(Alert, &[1, 0, 1, 0])], Some(DecodeError));
+        check(version, &[(Alert, &[2, 80])], None);
+        for record in [(ApplicationData, &[][..]), (Alert, &[1, 90])] {
+            check(version, &[record; MAX_RECORDS_WITHOUT_DATA + 1], unexpected);
+        }
     }
-    pair.assert_accepts(&client.encrypt(&records), &[]);
-    pair.assert_rejects(&client.encrypt(&records[..1]), None);
+    check(&TLS12, &[(Handshake, &[1, 0, 0, 0])], Some(NoRenegotiation));
+    check(&TLS13, &[(Alert, &[1, 80])], None);
+    check(&TLS13, &[(PADDED, &[0; 9])], unexpected);
+    check(
+        &TLS13,
+        &[(PADDED, &[23; RECORD_LEN + 1])],
+        Some(RecordOverflow),
+    );
+    check(&TLS13, &[(Handshake, &[4, 0, 0, 1, 0])], unexpected);
+    check(
+        &TLS13,
+        &[(Handshake, &[24, 0, 0, 2, 0, 0])],
+        Some(DecodeError),
+    );
+    check(
+        &TLS13,
+        &[(Handshake, &[24, 0, 0, 1, 2])],
+        Some(IllegalParameter),
+    );
+    check(&TLS13, &[(Handshake, &[24, 0, 0, 1, 0, 24])], unexpected);
+    check(&TLS13, &[(Handshake, &[24, 0])], unexpected);
+    // The record after this update still uses the old key.
+    check(
+        &TLS13,
+        &[(Handshake, &[24, 0, 0, 1, 0])],
+        Some(BadRecordMac),
+    );
+}
+
+#[test]
+fn unencrypted_records_are_rejected() {
+    for (version, alert) in [(&TLS12, BadRecordMac), (&TLS13, UnexpectedMessage)] {
+        let pair = || Pair::new(version, MIB);
+        pair().assert_rejects(&[21, 3, 3, 0, 2, 1, 0], Some(alert));
+        pair().assert_rejects(&[20, 3, 3, 0, 1, 1], Some(alert));
+        pair().assert_rejects(&[23, 3, 3, 0, 0], Some(BadRecordMac));
+        pair().assert_rejects(&[23, 3, 3, 0x41, 1], Some(RecordOverflow));
+    }
+}
+
+#[test]
+fn empty_records_and_warnings_are_skipped() {
+    for (version, warning) in [(&TLS12, [1, 100]), (&TLS13, [1, 90])] {
+        let mut pair = Pair::new(version, MIB);
+        let mut records = vec![(ApplicationData, &[][..]); MAX_RECORDS_WITHOUT_DATA - 1];
+        records.extend([(Alert, &warning[..]), (ApplicationData, b"a")]);
+        let records = pair.craft(&records.repeat(2));
+        pair.assert_accepts(&records, b"aa");
+    }
 }
 
 #[test]
 fn padding_is_removed_and_ends_a_read_early() {
-    let (mut client, mut pair) = RawClient::established();
+    let mut pair = Pair::new(&TLS13, MIB);
     let mut padded = vec![b'a', 0, 23];
     padded.resize(RECORD_LEN, 0);
-    let records = client.encrypt(&[(PADDED, &padded[..]); 6]);
+    let records = pair.craft(&[(PADDED, &padded[..]); 6]);
     pair.wire.write_all(&records).unwrap();
     let (of, len) = (&mut BytesMut::with_capacity(100), 100);
     pair.server.read(&pair.socket, [Room { of, len }]).unwrap();
@@ -238,33 +252,37 @@ fn padding_is_removed_and_ends_a_read_early() {
 }
 
 #[test]
-fn consecutive_key_updates_are_limited_and_queue_no_output() {
-    let mut pair = Pair::new(&TLS13, MIB);
-    let update = |pair: &mut Pair| {
+fn a_fragmented_key_update_is_answered_only_on_request() {
+    for (len, request) in (1..=5).flat_map(|len| [(len, 0), (len, 1)]) {
+        let mut pair = Pair::new(&TLS13, MIB);
+        pair.respond(&random(0, 1));
+        // The fragments replace the client's own message.
         pair.client.refresh_traffic_keys().unwrap();
-        pair.encrypt(&[])
-    };
-    for _ in 0..MAX_RECORDS_WITHOUT_DATA {
-        let record = update(&mut pair);
-        pair.assert_accepts(&record, &[]);
+        pair.encrypt(&[]);
+        let message = [24, 0, 0, 1, request];
+        let fragments: Vec<_> = message.chunks(len).map(|part| (Handshake, part)).collect();
+        let records = [pair.craft(&fragments), pair.encrypt(b"a")].concat();
+        pair.assert_accepts(&records, b"a");
+        pair.respond(&random(0, RECORD_LEN + 1));
+        let sequence = pair.records().sending().sequences().start;
+        assert_eq!(sequence, if request == 1 { 2 } else { 3 });
     }
-    pair.wire.read(&mut [0]).unwrap_err();
-    let record = update(&mut pair);
-    pair.assert_rejects(&record, None);
 }
 
 #[test]
-fn the_key_is_updated_once_before_the_read_limit_of_java() {
-    for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
-        pair.server.sent_since_key_update = KEY_UPDATE_INTERVAL - 1;
-        for expects_update in [false, pair.is_tls13(), false] {
-            pair.respond(&random(0, 1));
-            // The client answers an update with its own, ahead of its next record.
-            let records = pair.encrypt(b"a");
-            assert_eq!(wire_len(&records) != Some(records.len()), expects_update);
-            pair.assert_accepts(&records, b"a");
-        }
+fn consecutive_key_updates_are_limited_and_queue_no_output() {
+    let mut pair = Pair::new(&TLS13, MIB);
+    let update: &[Plaintext<'_>] = &[(Handshake, &[24, 0, 0, 1, 1])];
+    // Each record sent allows one more update, even after a later request.
+    pair.respond(&random(0, 100 * RECORD_LEN));
+    pair.request(b"a");
+    for _ in 0..100 + MAX_RECORDS_WITHOUT_DATA {
+        let record = pair.craft(update);
+        pair.assert_accepts(&record, &[]);
     }
+    pair.wire.read(&mut [0]).unwrap_err();
+    let record = pair.craft(update);
+    pair.assert_rejects(&record, Some(UnexpectedMessage));
 }
 
 #[test]
@@ -284,32 +302,51 @@ fn a_blocked_response_survives_key_updates_and_thread_changes() {
 }
 
 #[test]
-fn a_write_fails_at_the_confidentiality_limit_of_tls_1_2() {
-    let SupportedCipherSuite::Tls12(suite) = cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256
-    else {
-        panic!("the suite belongs to TLS 1.2");
-    };
-    let common = CipherSuiteCommon {
-        confidentiality_limit: 4,
-        ..suite.common
-    };
-    static LIMITED: OnceLock<Tls12CipherSuite> = OnceLock::new();
-    let limited = LIMITED.get_or_init(|| Tls12CipherSuite { common, ..*suite });
-    let provider = CryptoProvider {
-        cipher_suites: vec![SupportedCipherSuite::Tls12(limited)],
-        ..default_provider()
-    };
-    let identity = load(&TlsOptions::default()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(&[&TLS12])
-        .unwrap()
-        .with_no_client_auth()
-        .with_cert_resolver(Arc::clone(&identity.config().cert_resolver));
-    let pair = Pair::start(&identity, &TLS12, MIB);
-    let mut pair = pair.with_config(config).establish();
-    assert_eq!(pair.write(2 * RECORD_LEN).unwrap(), 2 * RECORD_LEN);
-    pair.write(2 * RECORD_LEN).unwrap_err();
-    assert!(pair.close() == random(0, 2 * RECORD_LEN));
+fn the_confidentiality_limit_updates_the_key_or_ends_the_connection() {
+    for mut pair in Pair::for_each_suite(MIB).map(Pair::establish) {
+        let is_gcm = format!("{:?}", pair.client.negotiated_cipher_suite()).contains("GCM");
+        let limit = if is_gcm { 1 << 24 } else { u64::MAX };
+        let sequences = pair.records().sending().sequences();
+        assert_eq!(sequences.end, limit);
+        sequences.end = sequences.start + 3;
+        if pair.is_tls13() {
+            pair.respond(&random(0, 7 * RECORD_LEN));
+            assert_eq!(*pair.records().sending().sequences(), 5..limit);
+        } else {
+            pair.write(7 * RECORD_LEN).unwrap_err();
+            assert!(pair.close() == random(0, 2 * RECORD_LEN));
+        }
+    }
+}
+
+#[test]
+fn the_sequence_number_does_not_wrap() {
+    for version in [&TLS12, &TLS13] {
+        let mut pair = Pair::new(version, MIB);
+        let first = pair.encrypt(b"a");
+        pair.records().receiving().sequences().start = u64::MAX - 1;
+        let last = pair.craft(&[(ApplicationData, b"z")]);
+        pair.assert_accepts(&last, b"z");
+        pair.assert_rejects(&first, Some(InternalError));
+    }
+}
+
+/// A client accepts any explicit nonce, so the other tests would not notice a repeated one.
+#[test]
+fn explicit_nonces_continue_from_the_finished_record() {
+    let mut pair = Pair::start(&load(&TlsOptions::default()).unwrap(), &TLS12, MIB);
+    pair.request(&[]);
+    pair.client_reads(&mut Vec::new());
+    pair.request(&[]);
+    pair.write(3 * RECORD_LEN).unwrap();
+    let (mut sent, mut nonces) = (Vec::new(), Vec::new());
+    pair.wire.read_to_end(&mut sent).unwrap_err();
+    let mut rest = sent.strip_prefix(&[20, 3, 3, 0, 1, 1]).unwrap();
+    while let Some(len) = wire_len(rest) {
+        nonces.push(u64::from_be_bytes(rest[5..13].try_into().unwrap()));
+        rest = &rest[len..];
+    }
+    assert!(nonces.iter().map(|nonce| nonce ^ nonces[0]).eq(0..4));
 }
 
 #[test]
@@ -336,36 +373,68 @@ fn records_may_arrive_with_finished_after_a_fragmented_hello() {
 
 #[test]
 fn a_handshake_is_limited_in_records_and_buffered_bytes() {
-    let identity = load(&TlsOptions::default()).unwrap();
+    let identity = load_with_suite(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384);
+    let start = || Pair::start(&identity, &TLS13, MIB);
     // The start of a ClientHello of 65,535 bytes, followed by fragments of one byte.
-    let mut pair = Pair::start(&identity, &TLS13, MIB);
+    let mut pair = start();
     pair.assert_accepts(&[22, 3, 1, 0, 4, 1, 0, 255, 255], &[]);
     let fragment = [22, 3, 1, 0, 1, 0];
     pair.assert_accepts(&fragment.repeat(511), &[]);
     pair.assert_rejects(&fragment, None);
 
     // The same for an encrypted message, with 16 KiB of padding after each byte.
-    let (mut client, mut pair) = RawClient::start("CLIENT_HANDSHAKE_TRAFFIC_SECRET");
+    let (mut config, secret) = (
+        identity.for_connection().0,
+        Arc::new(ClientSecret::default()),
+    );
+    Arc::make_mut(&mut config).key_log = secret.clone();
+    let mut pair = start();
+    pair.server.phase = Phase::Handshake(Box::new(handshake::Handshake::new(config).unwrap()));
+    pair.request(&[]);
+    pair.client_reads(&mut Vec::new());
+    let suite = pair.client.negotiated_cipher_suite().unwrap();
+    let tls13 = suite.tls13().unwrap();
+    let expander = tls13
+        .hkdf_provider
+        .expander_for_okm(&OkmBlock::new(secret.0.get().unwrap()));
+    let key: [u8; 32] = expand::<_, 32>(&*expander, &[b"\0\x20\x09tls13 key\0"]);
+    let iv: [u8; 12] = expand::<_, 12>(&*expander, &[b"\0\x0c\x08tls13 iv\0"]);
+    let keys = tls13.aead_alg.extract_keys(key.into(), iv.into());
+    let mut cipher = Cipher::sending(suite, (0, keys.unwrap())).unwrap();
     let mut padded = |byte| {
-        let mut plain = vec![byte, 22];
+        let (mut plain, mut record) = (vec![byte, 22], Vec::new());
         plain.resize(RECORD_LEN, 0);
-        client.encrypt(&[(PADDED, &plain)])
+        cipher
+            .seal(PADDED, &mut record, |out| out.extend(plain))
+            .unwrap();
+        record
     };
-    for byte in [20, 0, 255] {
+    for byte in [20, 0, 255, 255, 0, 0, 0] {
         pair.assert_accepts(&padded(byte), &[]);
     }
-    pair.assert_rejects(&padded(255), None);
+    pair.assert_rejects(&padded(0), None);
+}
+
+/// Captures the secret that protects the client's handshake records.
+#[derive(Debug, Default)]
+struct ClientSecret(OnceLock<Vec<u8>>);
+
+impl rustls::KeyLog for ClientSecret {
+    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
+        if label == "CLIENT_HANDSHAKE_TRAFFIC_SECRET" {
+            self.0.get_or_init(|| secret.to_vec());
+        }
+    }
 }
 
 #[test]
 fn close_notify_ends_only_the_input() {
     for version in [&TLS12, &TLS13] {
         let mut pair = Pair::new(version, MIB);
-        let mut records = pair.encrypt(b"a");
-        pair.client.send_close_notify();
-        records.extend(pair.encrypt(b"b"));
+        let data = (ApplicationData, &b"a"[..]);
+        let records = pair.craft(&[data, (Alert, &[1, 0]), data]);
         let (plain, last) = pair.feed(&records);
-        assert_eq!((&plain[..], last.unwrap()), (&b"a"[..], Some(0)));
+        assert_eq!((&plain[..], last.unwrap()), (data.1, Some(0)));
         pair.respond(&random(0, 1));
         assert!(pair.close().is_empty());
     }
