@@ -20,7 +20,7 @@ use millrace_replication::cluster::{self, LeaderRecovery};
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_wire::LogState;
 
-use super::catch_up::{self, OwnLog, Rival};
+use super::catch_up::{self, Outcome, OwnLog, Rival};
 use super::requests::{describe, online_shard};
 use crate::notice::Notice;
 use crate::partition::{Partition, RESTART_TIMEOUT};
@@ -47,8 +47,7 @@ const MAX_CATCHING_UP: usize = 16;
 /// The unverified replicas of a shard, by partition.
 #[derive(Default)]
 pub(in crate::shard) struct Candidates {
-    /// Each has the broker that was last seen with a better log.
-    unverified: RefCell<BTreeMap<LogId, Option<BrokerId>>>,
+    unverified: RefCell<BTreeMap<LogId, Unverified>>,
     elected: RefCell<BTreeMap<LogId, Rc<Election>>>,
     catching_up: RefCell<BTreeSet<LogId>>,
     /// Describes the committed records that leaders have begun without.
@@ -57,11 +56,18 @@ pub(in crate::shard) struct Candidates {
     is_running: Cell<bool>,
 }
 
+/// What an unverified replica remembers across leader epochs.
+#[derive(Default)]
+struct Unverified {
+    /// The broker that was last seen with a better log.
+    better: Option<BrokerId>,
+    /// The number of handovers to each broker.
+    handovers: BTreeMap<BrokerId, usize>,
+}
+
 /// The state of a candidate in one leader epoch.
-pub(super) struct Election {
-    pub(super) epoch: LeaderEpoch,
-    /// Whether the candidate has found a better replica in an earlier epoch.
-    pub(super) is_repeated: bool,
+struct Election {
+    epoch: LeaderEpoch,
     elected_at: Timestamp,
     /// The time of the first comparison, after the candidate's own logs were recovered.
     started_at: Cell<Option<Instant>>,
@@ -86,7 +92,7 @@ impl Candidates {
         });
         if !is_planted(Planted::LogsNotCompared) {
             this.unverified
-                .replace(logs.map(|(log, _)| (log, None)).collect());
+                .replace(logs.map(|(log, _)| (log, Unverified::default())).collect());
         }
         if !this.unverified.borrow().is_empty() && !this.is_running.replace(true) {
             shard.spawn(run(Rc::clone(shard)));
@@ -116,7 +122,6 @@ impl Candidates {
         {
             let election = Election {
                 epoch: state.leader_epoch,
-                is_repeated: self.unverified.borrow()[&log].is_some(),
                 elected_at: clock::timestamp(),
                 started_at: Cell::new(None),
                 awaited: RefCell::default(),
@@ -143,6 +148,10 @@ impl Candidates {
             (!brokers.is_empty()).then_some((*log, election.elected_at, message))
         };
         self.elected.borrow().iter().filter_map(describe).collect()
+    }
+
+    fn with<T>(&self, log: LogId, action: impl FnOnce(&mut Unverified) -> T) -> Option<T> {
+        self.unverified.borrow_mut().get_mut(&log).map(action)
     }
 }
 
@@ -257,7 +266,15 @@ fn decide(
         is_opening |= states().any(|it| it == Some(&Some(LogState::Opening)));
         match open.collect() {
             _ if election.excluded.borrow().contains(&broker) => {}
-            Some(logs) => rivals.push(Rival::new(broker, &state, logs)),
+            Some(logs) => {
+                let handovers = this.with(log, |it| it.handovers.get(&broker).copied());
+                rivals.push(Rival::new(
+                    broker,
+                    &state,
+                    logs,
+                    handovers.flatten().unwrap_or(0),
+                ));
+            }
             None if states().any(|it| it == Some(&None)) => {}
             None => awaited.push(broker),
         }
@@ -265,16 +282,16 @@ fn decide(
     rivals.sort_by_key(|it| !it.is_witness());
     let plan = rivals
         .iter()
-        .find_map(|it| it.plan(own, &election, &rivals));
+        .find_map(|it| it.plan(own, election.epoch, &rivals));
     if let Some(plan) = &plan {
-        this.unverified.borrow_mut().insert(log, Some(plan.broker));
+        this.with(log, |it| it.better = Some(plan.broker));
     }
     let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
     let lacks_witness = !awaited.is_empty() && !rivals.iter().any(Rival::is_witness);
     let awaits_eligible = awaited.iter().any(|it| state.eligible.contains(it));
     // A handover to a stale replica would end the eligibility of the awaited one.
     if lacks_witness && (plan.is_none() || awaits_eligible) {
-        let better = this.unverified.borrow().get(&log).copied().flatten();
+        let better = this.with(log, |it| it.better).flatten();
         let expects_more = is_opening
             || plan.is_none() && !losses.is_empty()
             || better.is_some_and(|it| awaited.contains(&it));
@@ -297,8 +314,14 @@ fn decide(
     if let Some(plan) = plan {
         election.awaited.take();
         return before_next_round(shard, log, async move |shard| {
-            if catch_up::run(shard, &plan, &state).await == catch_up::Outcome::Unusable {
-                election.excluded.borrow_mut().push(plan.broker);
+            match catch_up::run(shard, &plan, &state).await {
+                Outcome::CompareAgain => {}
+                Outcome::HandedOver => {
+                    let count =
+                        |it: &mut Unverified| *it.handovers.entry(plan.broker).or_default() += 1;
+                    shard.candidates.with(log, count);
+                }
+                Outcome::Unusable => election.excluded.borrow_mut().push(plan.broker),
             }
         });
     }

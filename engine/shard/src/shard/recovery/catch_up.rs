@@ -16,13 +16,15 @@ use millrace_runtime::sleep;
 use millrace_storage::{CopyRequest, ReplicaRun};
 use millrace_wire::LogDescription;
 
-use super::candidates::Election;
 use super::requests::read;
 use crate::partition::Partition;
 use crate::shard::Shard;
 
 /// A candidate that lacks more offsets than this hands over if it can.
 const MAX_COPIED_OFFSETS: u64 = 10_000;
+
+/// The leadership can return from a better replica because of a fault, but hardly this often.
+const MAX_HANDOVERS: usize = 3;
 
 /// The pause after a failed step.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -42,6 +44,8 @@ pub(super) struct Rival {
     broker: BrokerId,
     is_eligible: bool,
     logs: Vec<LogDescription>,
+    /// How often the candidate has handed the leadership to it.
+    handovers: usize,
 }
 
 /// The next step for one log.
@@ -55,10 +59,11 @@ pub(super) struct Plan {
     may_lead: bool,
 }
 
-#[derive(PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The logs have to be compared again.
     CompareAgain,
+    /// The candidate has resigned in favour of the other replica.
+    HandedOver,
     /// The other replica can neither supply its further records nor lead.
     Unusable,
 }
@@ -87,12 +92,14 @@ impl Rival {
         broker: BrokerId,
         state: &cluster::Partition,
         logs: Vec<LogDescription>,
+        handovers: usize,
     ) -> Self {
         let is_eligible = state.in_sync.contains(&broker) || state.eligible.contains(&broker);
         Self {
             broker,
             is_eligible,
             logs,
+            handovers,
         }
     }
 
@@ -101,21 +108,22 @@ impl Rival {
         self.is_eligible && self.is_sound()
     }
 
-    /// Returns a step if one of the replica's logs is better than the candidate's. `all` are the
-    /// replicas that have responded.
-    pub(super) fn plan(&self, own: &[OwnLog], election: &Election, all: &[Self]) -> Option<Plan> {
+    /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
+    /// `all` are the replicas that have responded.
+    pub(super) fn plan(&self, own: &[OwnLog], epoch: LeaderEpoch, all: &[Self]) -> Option<Plan> {
         let contains_all = self.contains_all(own);
         let may_lead = self.is_witness() || self.is_sound() && contains_all;
-        // Each replica may have a log that the other cannot copy. Once the leadership has come back,
-        // the first such log decides.
+        // Each replica may have a log that the other cannot copy. If the leadership keeps coming
+        // back, the first such log decides.
         let mut may_hand_back = false;
         let mut logs = own.iter().zip(&self.logs).enumerate();
         logs.find_map(|(index, (own, other))| {
             let (view, end) = (self.view(other), own.position.end);
-            let may_hand_over = self.is_sound() && !(election.is_repeated && may_hand_back);
+            let may_hand_over =
+                self.is_sound() && !(self.handovers >= MAX_HANDOVERS && may_hand_back);
             may_hand_back |= view.may_hand_back(own.as_candidate());
             // Records of a later epoch mean that this broker has been replaced.
-            if other.last_epoch >= Some(election.epoch) {
+            if other.last_epoch >= Some(epoch) {
                 return None;
             }
             let witnesses = all.iter().filter(|it| it.is_witness());
@@ -189,22 +197,23 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
     let result = match step {
         CatchUp::Truncate(to) => match partition.truncate_diverged(state.leader_epoch, to).await {
             Err(_) => hand_over(shard, plan, state).await,
-            done => done,
+            Ok(()) => Ok(Outcome::CompareAgain),
         },
         CatchUp::HandOver => hand_over(shard, plan, state).await,
         CatchUp::Append => match append(shard, &partition, plan, state.leader_epoch).await {
-            Ok(Outcome::CompareAgain) => Ok(()),
             // For example, this broker's disk is full.
-            _ if plan.may_lead => hand_over(shard, plan, state).await,
-            Ok(Outcome::Unusable) => return Outcome::Unusable,
-            Err(error) => Err(error),
+            Ok(Outcome::Unusable) | Err(_) if plan.may_lead => hand_over(shard, plan, state).await,
+            result => result,
         },
     };
-    if let Err(error) = result {
-        millrace_log::warn!(partition = name, broker = %plan.broker, %error, "cannot catch up with another replica yet");
-        sleep(RETRY_PAUSE).await;
+    match result {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            millrace_log::warn!(partition = name, broker = %plan.broker, %error, "cannot catch up with another replica yet");
+            sleep(RETRY_PAUSE).await;
+            Outcome::CompareAgain
+        }
     }
-    Outcome::CompareAgain
 }
 
 /// Advances the start offsets of a candidate's logs, so that it serves no deleted record.
@@ -268,7 +277,7 @@ async fn hand_over(
     shard: &Shard,
     plan: &Plan,
     state: &cluster::Partition,
-) -> Result<(), Box<dyn Error>> {
+) -> Result<Outcome, Box<dyn Error>> {
     let (broker, epoch) = (shard.broker(), shard.broker_epoch()?);
     let (log, leader_epoch) = (plan.log.parent(), state.leader_epoch);
     if !state.in_sync.contains(&plan.broker) {
@@ -307,7 +316,8 @@ async fn hand_over(
             partitions,
         },
     )
-    .await
+    .await?;
+    Ok(Outcome::HandedOver)
 }
 
 async fn propose(shard: &Shard, command: Command) -> Result<(), Box<dyn Error>> {
