@@ -141,28 +141,46 @@ impl<D: Disk> Log<D> {
         matches!(self.latched(), Some(Latch::Damaged { .. }))
     }
 
-    /// Returns the journal's intact frames that end above `from`, in offset order and possibly with
-    /// gaps.
+    /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
+    pub(super) fn journal_runs(&self) -> Vec<(Range<Offset>, usize)> {
+        let journal = self.shared.storage.journal();
+        let runs = journal.map(|it| it.runs_of(self.shared.id, self.generation()));
+        let runs = runs.into_iter().flatten();
+        runs.map(|it| (it.run.base..it.run.next, it.len()))
+            .collect()
+    }
+
+    /// Returns the journal's intact frames that overlap `offsets`, in offset order and possibly with
+    /// gaps. It reads no further run once it has `enough` bytes.
     pub(super) async fn journaled_frames(
         &self,
-        mut from: Offset,
+        offsets: Range<Offset>,
+        enough: usize,
     ) -> Result<VecDeque<(FrameHeader, Vec<u8>)>, DiskError> {
         let (id, mut found) = (self.shared.id, VecDeque::new());
         let Some(journal) = self.shared.storage.journal().filter(|it| it.has(id)) else {
             return Ok(found);
         };
+        let (mut next, mut len) = (offsets.start, 0);
         let _reading = journal.reading(id).await;
         for run in journal.runs_of(id, self.generation()) {
-            if run.run.next <= from {
+            if run.run.next <= next || run.run.base >= offsets.end || len >= enough {
                 continue;
             }
-            let (page, range) = journal.read(&run.frames).await?;
+            let (page, range) = match journal.read(&run.frames).await {
+                Err(error) if error.is_medium_error() => {
+                    tracing::error!(log = %self.name(), from = %run.run.base, to = %run.run.next, %error, "records in the journal are unreadable");
+                    continue;
+                }
+                read => read?,
+            };
             let mut rest = page.as_ref().get(range).unwrap_or_default();
             while let Ok(frame) = Frame::check_stored(rest, id.checksum_seed()) {
+                let header = *frame.header();
                 rest = &rest[frame.len()..];
-                if frame.header().next_offset() > from {
-                    from = frame.header().next_offset();
-                    found.push_back((*frame.header(), frame.bytes().to_vec()));
+                if header.next_offset() > next && header.base_offset < offsets.end {
+                    (next, len) = (header.next_offset(), len + frame.len());
+                    found.push_back((header, frame.bytes().to_vec()));
                 }
             }
         }
@@ -255,9 +273,9 @@ impl<D: Disk> Log<D> {
 
     async fn read_from_journal(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {
         let (mut next, mut copy) = (offsets.start, Vec::new());
-        for (header, frame) in self.journaled_frames(next).await? {
+        for (header, frame) in self.journaled_frames(offsets, READ_LEN).await? {
             let fits = copy.is_empty() || copy.len() + frame.len() <= READ_LEN;
-            if next >= offsets.end || header.base_offset > next || !fits {
+            if header.base_offset > next || !fits {
                 break;
             }
             copy.extend(frame);

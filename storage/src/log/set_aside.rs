@@ -97,7 +97,10 @@ impl<D: Disk> Log<D> {
         if !self.is_partly_recovered() {
             return Ok(self.estimate_len(from..self.ack_end()));
         }
-        let (disk, mut len) = (&self.shared.storage.disk, 0);
+        let runs = self.journal_runs().into_iter();
+        let runs = runs.filter(|(offsets, _)| offsets.end > from);
+        let mut len = runs.map(|(_, len)| len as u64).sum();
+        let disk = &self.shared.storage.disk;
         for base in self.files_from(from).await? {
             len += disk
                 .open(&self.path(base), OpenMode::Read)
@@ -123,9 +126,14 @@ impl<D: Disk> Log<D> {
             return Ok(last.map(|it| (it, self.epoch_at(it).unwrap_or_default())));
         }
         let last_of = |it: FrameHeader| last_below(it.next_offset()).zip(Some(it.leader_epoch));
-        let journaled = self.journaled_frames(self.local_start()).await?;
-        let mut journaled = journaled.into_iter().map(|(header, _)| header);
-        let journaled = journaled.rfind(|it| it.base_offset < end).and_then(last_of);
+        let (mut runs, mut journaled) = (self.journal_runs(), None);
+        runs.retain(|(offsets, _)| offsets.start < end);
+        while journaled.is_none()
+            && let Some((run, _)) = runs.pop()
+        {
+            let frames = self.journaled_frames(run.start..run.end.min(end), usize::MAX);
+            journaled = frames.await?.back().and_then(|(it, _)| last_of(*it));
+        }
         let files = self.segment_files().await?;
         for base in files.into_iter().rev().filter(|it| *it < end) {
             let (mut frames, mut last) = (self.intact_frames(base).await?, None);
@@ -220,7 +228,8 @@ impl<D: Disk> Log<D> {
         from: Offset,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let mut journaled = self.journaled_frames(from).await?;
+        let journaled = self.journaled_frames(from..Offset(u64::MAX), usize::MAX);
+        let mut journaled = journaled.await?;
         for base in self.files_from(from).await? {
             let mut frames = self.intact_frames(base).await?;
             while let Some(frame) = frames.next().await? {
