@@ -146,23 +146,24 @@ impl AccessPlan {
         if let Some(why) = self.acl_error.as_ref().filter(|_| !self.is_source_open) {
             return Err(failure(format!("its ACLs are unknown: {why}")));
         }
-        // A cut-over revokes Write at the source. Any ACL protects a topic that is open without one.
-        let is_open = shard.config().allow_everyone;
-        let added = self
-            .add
-            .iter()
-            .filter(|it| is_open || it.operation != Operation::Write);
-        let removed = self
-            .remove
-            .iter()
-            .filter(|it| it.operation != Operation::Write);
-        let mut changes = (added.map(|it| ("add", it))).chain(removed.map(|it| ("remove", it)));
-        match changes.find(|(_, it)| it.resource == ResourceType::Topic && it.applies_to(topic)) {
-            Some((action, acl)) => Err(failure(format!(
-                "its ACLs differ from the source's; {action} this ACL here: {}",
-                format_acl(acl)
-            ))),
-            None => Ok(()),
+        let applies = |it: &Acl| it.resource == ResourceType::Topic && it.applies_to(topic);
+        let added = self.add.iter().map(|it| ("add", it));
+        let mut changes = added.chain(self.remove.iter().map(|it| ("remove", it)));
+        // A cut-over revokes Write at the source.
+        if let Some((action, acl)) =
+            changes.find(|(_, it)| it.operation != Operation::Write && applies(it))
+        {
+            let acl = format_acl(acl);
+            return Err(failure(format!(
+                "its ACLs differ from the source's; {action} this ACL here: {acl}"
+            )));
+        }
+        let is_open = || !shard.metadata().cluster().acls().any(|it| applies(it));
+        match shard.config().allow_everyone && self.add.iter().any(applies) && is_open() {
+            true => Err(failure(
+                "the source has ACLs for it, and everyone could read it here; add an ACL for the topic",
+            )),
+            false => Ok(()),
         }
     }
 
