@@ -196,7 +196,6 @@ impl Partition {
     ///
     /// # Errors
     /// The local index cannot be read.
-    #[boxed]
     pub async fn aborted_in(
         &self,
         read: &LogRead,
