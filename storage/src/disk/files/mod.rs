@@ -10,6 +10,7 @@
 //! This module does not retry. It reports a failed operation, and the log decides what to do.
 
 mod probe;
+mod reclaim;
 mod shared_sync;
 #[cfg(test)]
 mod tests;
@@ -181,13 +182,13 @@ impl Disk for FileDisk {
             .borrow_mut()
             .retain(|dir, _| !dir.starts_with(from));
         let (old, new) = (from.to_owned(), to.to_owned());
-        let renamed = blocking_in(self.queue.as_ref(), move || fs::rename(old, new)).await;
+        let renamed = blocking_in(self.queue.as_ref(), move || reclaim::rename(&old, &new)).await;
         renamed.map_err(|source| error("rename", from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         let owned = path.to_owned();
-        let removed = blocking_in(self.queue.as_ref(), move || fs::remove_file(owned)).await;
+        let removed = blocking_in(self.queue.as_ref(), move || reclaim::remove_file(&owned)).await;
         removed.map_err(|source| error("remove", path, source))
     }
 
@@ -196,7 +197,7 @@ impl Disk for FileDisk {
             .borrow_mut()
             .retain(|dir, _| !dir.starts_with(path));
         let owned = path.to_owned();
-        match blocking_in(self.queue.as_ref(), move || fs::remove_dir_all(owned)).await {
+        match blocking_in(self.queue.as_ref(), move || reclaim::remove_dir_all(&owned)).await {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(error("remove", path, source))
             }
