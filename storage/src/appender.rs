@@ -63,6 +63,13 @@ impl<B> Buffer<B> {
             next: self.next,
         }
     }
+
+    /// Returns the range of the frames from `from` on, which is empty if there are none.
+    fn ungiven(&self, from: Offset) -> Range<usize> {
+        let (whole, bytes) = (self.frames(from, self.given), self.bytes.as_ref());
+        let part = whole.part(bytes, from, Offset(u64::MAX), usize::MAX, false);
+        part.map_or(0..0, |part| part.range)
+    }
 }
 
 /// A submitted write.
@@ -361,28 +368,23 @@ impl<D: Disk> Appender<D> {
         self.durable.max(self.given)
     }
 
-    /// Appends up to `room` bytes of whole frames to `out` for the journal. These frames can no
-    /// longer be rolled back. Returns the offset after them.
-    pub(crate) fn give(&mut self, room: usize, out: &mut Vec<u8>) -> Offset {
+    /// Appends the frames from [`Appender::next_to_give`] on to `out`.
+    pub(crate) fn copy_ungiven(&self, out: &mut Vec<u8>) {
         let from = self.next_to_give();
-        let (mut next, limit) = (from, out.len() + room);
-        let waiting = self.closed.iter_mut().chain(&mut self.open);
-        for buffer in waiting.filter(|buffer| buffer.next > from) {
-            let whole = buffer.frames(next, buffer.given);
-            let (bytes, room) = (buffer.bytes.as_ref(), limit - out.len());
-            let Some(part) = whole.part(bytes, next, Offset(u64::MAX), room, false) else {
-                break;
-            };
-            buffer.given = (part.next, part.range.end);
-            self.given_bytes += part.range.len();
-            out.extend_from_slice(&bytes[part.range]);
-            next = part.next;
-            if next < buffer.next {
-                break;
-            }
+        for buffer in self.closed.iter().chain(&self.open) {
+            out.extend_from_slice(&buffer.bytes.as_ref()[buffer.ungiven(from)]);
         }
-        self.was_given(next);
-        next
+    }
+
+    /// Records that all accepted frames were handed to the journal. They can no longer be rolled
+    /// back.
+    pub(crate) fn give(&mut self) {
+        let from = self.next_to_give();
+        for buffer in self.closed.iter_mut().chain(&mut self.open) {
+            self.given_bytes += buffer.ungiven(from).len();
+            buffer.given = (buffer.next, buffer.len);
+        }
+        self.was_given(self.accepted.offset);
     }
 
     /// Records that everything below `end` was handed to the journal.

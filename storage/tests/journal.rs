@@ -780,7 +780,7 @@ fn data_of_a_killed_broker_is_durable_before_it_is_reported() {
 
 /// Returns the storages of two shards that share a journal, with the logs [`ID`] and [`OTHER`].
 fn two_shards(machine: &Machine) -> [(Storage<MemoryDisk>, Log<MemoryDisk>); 2] {
-    let shared = Rc::new(SharedJournal::default());
+    let shared = Rc::new(SharedJournal::new(2));
     [ID, OTHER].map(|id| {
         let limits = StorageLimits::default();
         let storage = Storage::new(machine.disk.clone(), PathBuf::from("/data"), limits);

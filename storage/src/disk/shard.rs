@@ -53,6 +53,8 @@ mod either {
         pub bytes: u64,
         /// Writes to journals.
         pub journal_writes: u64,
+        /// Their total length.
+        pub journal_bytes: u64,
     }
 
     impl Pace {
@@ -88,9 +90,11 @@ mod either {
 
         fn count_write(&self, page: &Page) {
             let mut totals = self.totals.get();
+            let len = page.as_ref().len() as u64;
             totals.writes += 1;
-            totals.bytes += page.as_ref().len() as u64;
+            totals.bytes += len;
             totals.journal_writes += u64::from(self.is_journal);
+            totals.journal_bytes += len * u64::from(self.is_journal);
             self.totals.set(totals);
         }
 

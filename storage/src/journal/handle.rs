@@ -7,7 +7,7 @@ use super::held::{LogProgress, Reading};
 use super::queue::WriteQueue;
 use super::reader::FoundRun;
 use super::shared::JournalStats;
-use super::submit::SubmittedRun;
+use super::submit::{StagedRuns, SubmittedRun};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::log::LogShared;
 use crate::storage::Shared;
@@ -32,11 +32,23 @@ pub struct JournalReport {
 
 /// Lets storages on different threads use one journal; see
 /// [`Storage::share_journal`](crate::Storage::share_journal).
-#[derive(Default)]
 pub struct SharedJournal {
+    shards: u32,
     /// Lets one storage at a time try to create or recover the file.
     opening: GroupCommit,
     core: OnceLock<Arc<Core>>,
+}
+
+impl SharedJournal {
+    /// The number of `shards` that will share the journal determines the size of its largest write.
+    #[must_use]
+    pub fn new(shards: u32) -> Self {
+        Self {
+            shards,
+            opening: GroupCommit::default(),
+            core: OnceLock::new(),
+        }
+    }
 }
 
 /// The part of an open journal that its shards share.
@@ -62,8 +74,8 @@ pub(crate) struct Journal<D: Disk> {
     pub(super) has_followers: Cell<bool>,
     /// This shard's runs that are not known to be durable, oldest first.
     pub(super) submitted: RefCell<VecDeque<SubmittedRun<D>>>,
-    /// A copy of the runs last submitted, at most one write long.
-    pub(super) staging: RefCell<Vec<u8>>,
+    /// A reusable buffer for the runs that are being submitted.
+    pub(super) staged: RefCell<StagedRuns>,
     pub(super) settled: Rc<Watch>,
     /// Held by the task that submits this shard's runs.
     pub(super) gate: Rc<Gate>,
@@ -74,7 +86,11 @@ pub(crate) struct Journal<D: Disk> {
 impl Core {
     /// Resumes from the recovered state, with a start epoch that is later than the recovered one
     /// and at least `epoch`.
-    fn new<D: Disk>(opened: Opened<D>, epoch: u32) -> (D::File, Arc<Self>, JournalReport) {
+    fn new<D: Disk>(
+        opened: Opened<D>,
+        epoch: u32,
+        shards: u32,
+    ) -> (D::File, Arc<Self>, JournalReport) {
         let Opened { file, label, found } = opened;
         let report = JournalReport {
             runs: found.writes.iter().map(|write| write.runs.len()).sum(),
@@ -84,7 +100,7 @@ impl Core {
             label,
             epoch: epoch.max(found.epoch.saturating_add(1)),
             commit: GroupCommit::default(),
-            queue: Mutex::new(WriteQueue::new(label.shape, found)),
+            queue: Mutex::new(WriteQueue::new(label.shape, found, shards)),
         };
         (file, Arc::new(core), report)
     }
@@ -116,7 +132,7 @@ impl<D: Disk> Journal<D> {
             ));
         }
         let opened = file::open_or_make(storage, name, plan).await.map(|opened| {
-            let (file, core, report) = Core::new(opened, plan.epoch);
+            let (file, core, report) = Core::new(opened, plan.epoch, shared.shards);
             shared.core.get_or_init(|| Arc::clone(&core));
             (Self::new(file, core, owns), report)
         });
@@ -130,7 +146,7 @@ impl<D: Disk> Journal<D> {
         name: u32,
     ) -> Result<Option<(Self, JournalReport)>, DiskError> {
         let opened = file::open(storage, name).await?;
-        let opened = opened.map(|opened| Core::new(opened, 0));
+        let opened = opened.map(|opened| Core::new(opened, 0, 1));
         Ok(opened.map(|(file, core, report)| (Self::new(file, core, |_| true), report)))
     }
 
@@ -145,7 +161,7 @@ impl<D: Disk> Journal<D> {
             has_refused: Cell::default(),
             has_followers: Cell::default(),
             submitted: RefCell::default(),
-            staging: RefCell::default(),
+            staged: RefCell::default(),
             settled: Rc::default(),
             gate: Rc::default(),
             done: RefCell::default(),

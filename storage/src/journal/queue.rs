@@ -13,8 +13,13 @@ use crate::planted::{Planted, is_planted};
 use millrace_model::LogId;
 use std::collections::VecDeque;
 
-/// The maximum write size in blocks, which a cloud volume still counts as one operation.
-pub(super) const MAX_WRITE_BLOCKS: u32 = 64;
+/// The maximum write size in blocks for each shard that shares the journal. A cloud volume still
+/// counts this as one operation. Only one write is in flight, so its size limits the bandwidth.
+pub(super) const SHARD_WRITE_BLOCKS: u32 = 64;
+
+/// Further shards do not enlarge the writes, because the writing shard assembles each without a
+/// pause.
+const MAX_SHARES: u32 = 16;
 
 /// With this many writes queued, the journal is the bottleneck, and logs write directly.
 const MAX_QUEUED: usize = 16;
@@ -22,6 +27,7 @@ const MAX_QUEUED: usize = 16;
 /// The state of a journal that its shards share.
 pub(super) struct WriteQueue {
     shape: Shape,
+    max_write_blocks: u32,
     /// Accounts for all writes except `open`.
     pub(super) ring: Ring,
     /// The runs of durable writes.
@@ -33,8 +39,8 @@ pub(super) struct WriteQueue {
     /// The writes that accept no more runs. The first may be in flight.
     closed: VecDeque<QueuedWrite>,
     open: Option<QueuedWrite>,
-    /// The buffer of the last completed write.
-    spare: Vec<u8>,
+    /// The emptied list of pieces of the last completed write.
+    spare: Vec<Box<[u8]>>,
 }
 
 /// A write with its place in the file.
@@ -45,8 +51,10 @@ pub(super) struct QueuedWrite {
     pub(super) blocks: u32,
     /// The serial and block of the oldest write that was needed when this one was placed.
     pub(super) tail: (u64, u32),
-    /// Room for the header, followed by the runs.
-    pub(super) bytes: Vec<u8>,
+    /// The length in bytes of the header and the runs.
+    pub(super) len: usize,
+    /// The bytes of the runs, as the shards have submitted them.
+    pub(super) pieces: Vec<Box<[u8]>>,
     pub(super) runs: Vec<HeldRun>,
 }
 
@@ -60,9 +68,10 @@ pub(super) enum NoRoom {
 }
 
 impl WriteQueue {
-    pub(super) fn new(shape: Shape, found: RecoveredJournal) -> Self {
+    pub(super) fn new(shape: Shape, found: RecoveredJournal, shards: u32) -> Self {
         Self {
             shape,
+            max_write_blocks: SHARD_WRITE_BLOCKS * shards.clamp(1, MAX_SHARES),
             ring: Ring::new(shape, &found),
             held: PendingRuns::new(found.writes),
             is_suspended: false,
@@ -75,27 +84,28 @@ impl WriteQueue {
 
     /// Returns a write with room for a run that would need `blocks` blocks on its own.
     pub(super) fn with_room(&mut self, blocks: u32) -> Result<&mut QueuedWrite, NoRoom> {
-        let fits = |write: &QueuedWrite| {
-            write.bytes.len() - HEADER_LEN + blocks as usize * BLOCK_LEN <= write.capacity()
-        };
+        let fits = |write: &QueuedWrite| blocks as usize * BLOCK_LEN <= HEADER_LEN + write.room();
         while !self.open.as_ref().is_some_and(fits) {
             self.close_open();
             let (block, blocks) = self.place(blocks)?;
             let serial = self.ring.serial();
-            let mut bytes = std::mem::take(&mut self.spare);
-            bytes.clear();
-            bytes.resize(HEADER_LEN, 0);
             let tail = self.oldest().unwrap_or((serial, block));
             self.open = Some(QueuedWrite {
                 serial,
                 block,
                 blocks,
                 tail,
-                bytes,
+                len: HEADER_LEN,
+                pieces: std::mem::take(&mut self.spare),
                 runs: Vec::new(),
             });
         }
         Ok(self.open.as_mut().expect("the loop has opened a write"))
+    }
+
+    /// Returns the write that accepts runs, if it has room for `len` more bytes.
+    pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
+        self.open.as_mut().filter(|write| len <= write.room())
     }
 
     /// Whether [`WriteQueue::with_room`] is certain to return [`NoRoom::Full`].
@@ -110,7 +120,7 @@ impl WriteQueue {
         }
         let first = self.closed.front_mut()?;
         Some(QueuedWrite {
-            bytes: std::mem::take(&mut first.bytes),
+            pieces: std::mem::take(&mut first.pieces),
             runs: std::mem::take(&mut first.runs),
             ..*first
         })
@@ -120,7 +130,7 @@ impl WriteQueue {
     pub(super) fn complete(&mut self, write: QueuedWrite) {
         self.closed.pop_front();
         self.held.add(write.serial, write.block, write.runs);
-        self.spare = write.bytes;
+        self.spare = write.pieces;
     }
 
     /// Moves the head past a write of `blocks` blocks at `block` that records `tail`.
@@ -152,7 +162,7 @@ impl WriteQueue {
 
     fn close_open(&mut self) {
         if let Some(mut write) = self.open.take() {
-            write.blocks = write.bytes.len().div_ceil(BLOCK_LEN) as u32;
+            write.blocks = write.len.div_ceil(BLOCK_LEN) as u32;
             self.advance(write.block, write.blocks, write.tail.0);
             self.closed.push_back(write);
         }
@@ -171,7 +181,7 @@ impl WriteQueue {
         let place = match self.ring.next(least, tail) {
             Next::Runs { block, room } => {
                 let room = room.saturating_sub(self.reserved(block));
-                (room >= least).then_some((block, room.min(MAX_WRITE_BLOCKS)))
+                (room >= least).then_some((block, room.min(self.max_write_blocks)))
             }
             Next::Statement { block } => Some((block, 0)),
             Next::Full => None,
@@ -195,8 +205,8 @@ impl WriteQueue {
 }
 
 impl QueuedWrite {
-    /// Returns the maximum length in bytes.
-    pub(super) const fn capacity(&self) -> usize {
-        self.blocks as usize * BLOCK_LEN
+    /// Returns the number of bytes that can still be added.
+    pub(super) const fn room(&self) -> usize {
+        (self.blocks as usize * BLOCK_LEN).saturating_sub(self.len)
     }
 }

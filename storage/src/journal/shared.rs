@@ -61,7 +61,7 @@ impl<D: Disk> Storage<D> {
         name: u32,
         plan: &JournalPlan,
     ) -> Result<JournalReport, DiskError> {
-        self.share_journal(name, plan, &SharedJournal::default(), |_| true)
+        self.share_journal(name, plan, &SharedJournal::new(1), |_| true)
             .await
     }
 

@@ -1,15 +1,64 @@
 //! Moves the frames of a shard's logs into the journal's queue, and reports the outcome to the logs.
+//!
+//! The queue's lock is held only to look up the room and to place the runs. In between, the frames
+//! are copied without changing the logs, because another shard may take the room first.
 
 use super::codec::{HEADER_LEN, JournalRun};
 use super::file::position;
 use super::handle::Journal;
-use super::queue::{MAX_WRITE_BLOCKS, NoRoom, QueuedWrite};
+use super::held::LogProgress;
+use super::queue::{NoRoom, QueuedWrite, SHARD_WRITE_BLOCKS};
 use super::reader::FoundRun;
-use crate::disk::Disk;
+use crate::disk::{BLOCK_LEN, Disk};
 use crate::log::{Log, LogShared};
 use crate::planted::{Planted, is_planted};
 use std::ops::Range;
 use std::rc::Weak;
+use std::sync::Arc;
+
+/// Copies of the frames of the first waiting logs, which have no place in a write yet.
+#[derive(Default)]
+pub(super) struct StagedRuns {
+    /// The runs with their headers.
+    pub(super) bytes: Vec<u8>,
+    /// Each run with the range of its frames in `bytes`.
+    runs: Vec<(JournalRun, Arc<LogProgress>, Range<usize>)>,
+}
+
+/// The write that contains the staged runs, and their position in it.
+#[derive(Clone, Copy)]
+pub(super) struct Placement {
+    serial: u64,
+    block: u32,
+    start: usize,
+}
+
+impl StagedRuns {
+    /// Adds the runs to `write`. The caller must supply their bytes.
+    pub(super) fn place(&self, write: &mut QueuedWrite) -> Placement {
+        let placement = Placement {
+            serial: write.serial,
+            block: write.block,
+            start: write.len,
+        };
+        write.len += self.bytes.len();
+        let runs = self.runs.iter();
+        write.runs.extend(
+            runs.map(|(run, mark, frames)| (placement.locate(*run, frames), Arc::clone(mark))),
+        );
+        placement
+    }
+}
+
+impl Placement {
+    const fn locate(self, run: JournalRun, frames: &Range<usize>) -> FoundRun {
+        let origin = position(self.block) + self.start as u64;
+        FoundRun {
+            run,
+            frames: origin + frames.start as u64..origin + frames.end as u64,
+        }
+    }
+}
 
 /// A run in a write that is queued or in flight.
 pub(super) struct SubmittedRun<D: Disk> {
@@ -52,73 +101,73 @@ impl<D: Disk> Journal<D> {
     /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoRoom::NotYet`].
     pub(super) fn submit(&self, disk: &D) {
         while let Some(least) = self.first_waiting() {
-            let filled = self.core.queue().with_room(least).map(|write| {
-                let start = write.bytes.len();
-                let runs = self.fill(write);
-                write.bytes[start..].clone_into(&mut self.staging.borrow_mut());
-                (runs > 0).then_some((runs, start))
-            });
-            match filled {
-                Ok(Some((runs, start))) => {
-                    // A new page can take a system call and page faults, so the queue is unlocked.
-                    let page = disk.copy(&self.staging.borrow());
-                    self.show(runs, disk, &page, start);
-                }
-                Ok(None) | Err(NoRoom::Full) => self.refuse_waiting(),
+            let room = self.core.queue().with_room(least).map(|write| write.room());
+            match room.map(|room| self.stage(room)) {
+                Ok(true) => self.submit_staged(disk),
+                Ok(false) | Err(NoRoom::Full) => self.refuse_waiting(),
                 Err(NoRoom::NotYet) => return,
             }
         }
     }
 
-    /// Adds runs of the waiting logs to `write` while they fit. Returns their number.
-    pub(super) fn fill(&self, write: &mut QueuedWrite) -> usize {
-        let (before, room) = (write.runs.len(), write.capacity());
-        // A log that is queued again is not visited twice.
-        let mut unvisited = self.waiting.borrow().len();
-        while unvisited > 0 && write.bytes.len() + 2 * HEADER_LEN < room {
-            unvisited -= 1;
-            let next = self.waiting.borrow_mut().pop_front();
-            let Some(log) = next.and_then(|it| it.upgrade()).map(Log::from_shared) else {
-                continue;
-            };
-            if log.journal_blocks().is_none() {
-                leave_line(&log.downgrade());
-                continue;
-            }
-            self.add_run(&log, write);
-            if log.journal_blocks().is_some() {
-                self.waiting.borrow_mut().push_back(log.downgrade());
-            } else {
-                log.wait_in_line(false);
-            }
+    /// Places the staged runs, unless another shard has taken the room meanwhile.
+    fn submit_staged(&self, disk: &D) {
+        let staged = self.staged.borrow();
+        let piece = Box::<[u8]>::from(&staged.bytes[..]);
+        let placement = self.core.queue().open_with(piece.len()).map(|write| {
+            write.pieces.push(piece);
+            staged.place(write)
+        });
+        if let Some(placement) = placement {
+            let page = disk.copy(&staged.bytes);
+            drop(staged);
+            let count = self.commit_staged(placement);
+            self.show(count, disk, &page, placement.start);
         }
-        write.runs.len() - before
     }
 
-    fn add_run(&self, log: &Log<D>, write: &mut QueuedWrite) {
-        let at = write.bytes.len();
-        let start = at + HEADER_LEN;
-        write.bytes.resize(start, 0);
-        let Some((run, mark)) = log.give_to_journal(write.capacity() - start, &mut write.bytes)
-        else {
-            return write.bytes.truncate(at);
-        };
-        let end = write.bytes.len();
-        write.bytes[at..start].copy_from_slice(&run.encode(end - start));
-        let origin = position(write.block);
-        let found = FoundRun {
-            run,
-            frames: origin + start as u64..origin + end as u64,
-        };
+    /// Copies the runs of the first waiting logs while they fit in `room` bytes. Returns whether
+    /// any does.
+    pub(super) fn stage(&self, room: usize) -> bool {
+        let room = room.min(SHARD_WRITE_BLOCKS as usize * BLOCK_LEN - HEADER_LEN);
+        let StagedRuns { bytes, runs } = &mut *self.staged.borrow_mut();
+        bytes.clear();
+        runs.clear();
+        while let Some((log, _)) = self.nth_waiting(runs.len()) {
+            let start = bytes.len() + HEADER_LEN;
+            bytes.resize(start, 0);
+            let (run, mark) = log.copy_for_journal(bytes);
+            let end = bytes.len();
+            if end > room {
+                bytes.truncate(start - HEADER_LEN);
+                break;
+            }
+            bytes[start - HEADER_LEN..start].copy_from_slice(&run.encode(end - start));
+            runs.push((run, mark, start..end));
+        }
+        !runs.is_empty()
+    }
+
+    /// Records that the staged runs have a place. Returns their number.
+    pub(super) fn commit_staged(&self, placement: Placement) -> usize {
+        let runs = &mut self.staged.borrow_mut().runs;
+        let (count, start) = (runs.len(), placement.start);
         self.has_refused.set(false);
-        mark.hold(&found);
-        write.runs.push((found, mark));
-        self.submitted.borrow_mut().push_back(SubmittedRun {
-            log: log.downgrade(),
-            run,
-            serial: write.serial,
-            frames: start..end,
-        });
+        for (run, mark, frames) in runs.drain(..) {
+            let first = self.waiting.borrow_mut().pop_front();
+            let log = first.and_then(|it| it.upgrade()).map(Log::from_shared);
+            let log = log.expect("the staged logs are the first that wait");
+            log.give_to_journal();
+            log.wait_in_line(false);
+            mark.hold(&placement.locate(run, &frames));
+            self.submitted.borrow_mut().push_back(SubmittedRun {
+                log: log.downgrade(),
+                run,
+                serial: placement.serial,
+                frames: start + frames.start..start + frames.end,
+            });
+        }
+        count
     }
 
     /// Makes the last `count` submitted runs readable. `page` has the bytes of their write from
@@ -176,23 +225,29 @@ impl<D: Disk> Journal<D> {
 
     /// Returns the blocks needed by the first waiting log that can join a write.
     pub(super) fn first_waiting(&self) -> Option<u32> {
+        self.nth_waiting(0).map(|(_, blocks)| blocks)
+    }
+
+    /// Returns the waiting log at `index` and the blocks that it needs, after removing the logs at
+    /// that index that cannot join a write.
+    fn nth_waiting(&self, index: usize) -> Option<(Log<D>, u32)> {
         loop {
-            let first = self.waiting.borrow().front()?.clone();
-            let log = first.upgrade().map(Log::from_shared);
-            match log.and_then(|log| log.journal_blocks()) {
-                Some(blocks) if blocks <= self.most_blocks() => return Some(blocks),
+            let waiting = self.waiting.borrow().get(index)?.clone();
+            let log = waiting.upgrade().map(Log::from_shared);
+            match log.and_then(|log| log.journal_blocks().map(|blocks| (log, blocks))) {
+                Some((log, blocks)) if blocks <= self.most_blocks() => return Some((log, blocks)),
                 // The log now has more than one write can hold, or writes its frames itself.
                 _ => {
-                    self.waiting.borrow_mut().pop_front();
-                    leave_line(&first);
+                    self.waiting.borrow_mut().remove(index);
+                    leave_line(&waiting);
                 }
             }
         }
     }
 
-    /// The maximum size of a write in blocks.
+    /// The maximum size in blocks of a write with one run.
     fn most_blocks(&self) -> u32 {
-        self.core.label.shape.most_blocks().min(MAX_WRITE_BLOCKS)
+        self.core.label.shape.most_blocks().min(SHARD_WRITE_BLOCKS)
     }
 }
 

@@ -9,7 +9,8 @@ use super::file::position;
 use super::handle::Journal;
 use super::queue::QueuedWrite;
 use super::ring::Next;
-use crate::disk::{Disk, DiskError, File};
+use super::submit::Placement;
+use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::storage::Shared;
 use crate::sync::{across, wake_together};
 use crate::watch::either;
@@ -96,33 +97,58 @@ impl<D: Disk> Journal<D> {
 
     /// Submits this shard's frames, and seals the first write of the queue.
     fn next_write(&self, storage: &Shared<D>, now: Timestamp) -> Option<(QueuedWrite, D::Page)> {
-        let own = self.own_write();
-        let unshown = own.as_ref().map_or(0, |write| write.runs.len());
-        let mut write = own.or_else(|| {
+        let Some((mut write, placement)) = self.own_write() else {
             self.submit(&storage.disk);
-            self.core.queue().start()
-        })?;
+            let mut write = self.core.queue().start()?;
+            let page = self.seal(&mut write, &[], &storage.disk, now);
+            return Some((write, page));
+        };
+        let count = self.commit_staged(placement);
+        let page = self.seal(&mut write, &self.staged.borrow().bytes, &storage.disk, now);
+        self.show(count, &storage.disk, &page, 0);
+        Some((write, page))
+    }
+
+    /// Starts a write that ends with this shard's staged runs, if nothing else is queued. Readers
+    /// can share its page, which saves two copies.
+    fn own_write(&self) -> Option<(QueuedWrite, Placement)> {
+        let least = self.first_waiting()?;
+        let room = {
+            let mut queue = self.core.queue();
+            queue
+                .is_empty()
+                .then(|| queue.with_room(least).ok())??
+                .room()
+        };
+        if !self.stage(room) {
+            return None;
+        }
+        let (staged, mut queue) = (self.staged.borrow(), self.core.queue());
+        if queue.len() > 1 {
+            return None;
+        }
+        let placement = staged.place(queue.open_with(staged.bytes.len())?);
+        Some((queue.start().expect("a write is open"), placement))
+    }
+
+    /// Builds the page of a write from its pieces, followed by `own`.
+    fn seal(&self, write: &mut QueuedWrite, own: &[u8], disk: &D, now: Timestamp) -> D::Page {
+        let padded_len = write.len.next_multiple_of(BLOCK_LEN);
+        let mut buffer = disk.buffer(padded_len);
+        let (bytes, padding) = buffer.as_mut()[..padded_len].split_at_mut(write.len);
+        padding.fill(0);
+        let mut at = HEADER_LEN;
+        for piece in write.pieces.drain(..) {
+            bytes[at..at + piece.len()].copy_from_slice(&piece);
+            at += piece.len();
+        }
+        bytes[at..].copy_from_slice(own);
         let origin = position(write.block);
         let starts = write.runs.iter().map(|(run, _)| run.frames.start);
         let run_at = starts.map(|start| (start - origin) as usize - HEADER_LEN);
         let header = JournalWrite::new(write.serial, write.tail, self.core.epoch, now);
-        header.seal(&mut write.bytes, run_at, self.core.label.seed());
-        let page = storage.page_of(&write.bytes);
-        self.show(unshown, &storage.disk, &page, 0);
-        Some((write, page))
-    }
-
-    /// Starts a write with only this shard's waiting frames, if nothing else is queued. Readers can
-    /// share its page, which saves a copy.
-    fn own_write(&self) -> Option<QueuedWrite> {
-        let least = self.first_waiting()?;
-        let mut queue = self.core.queue();
-        let next = queue.is_empty().then(|| queue.ring.serial())?;
-        let write = queue.with_room(least).ok()?;
-        if write.serial == next {
-            self.fill(write);
-        }
-        queue.start()
+        header.seal(bytes, run_at, self.core.label.seed());
+        disk.freeze(buffer, padded_len)
     }
 
     /// Performs and counts a write.

@@ -144,24 +144,26 @@ impl<D: Disk> Log<D> {
         state.may_use_journal().then_some(blocks)
     }
 
-    /// Appends up to `room` bytes of non-durable frames to `out`. Returns `None` if no frame fits.
-    pub(crate) fn give_to_journal(
-        &self,
-        room: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<(JournalRun, Arc<LogProgress>)> {
-        let mut state = self.shared.state.borrow_mut();
-        let mark = state.mark.clone()?;
-        let base = state.appender.next_to_give();
-        let next = state.appender.give(room, out);
+    /// Appends a copy of the non-durable frames to `out`, and describes them as a run. The log must
+    /// have [`Log::journal_blocks`].
+    pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
+        let state = self.shared.state.borrow();
+        state.appender.copy_ungiven(out);
         let run = JournalRun {
             log: self.shared.id,
             generation: state.generation,
-            base,
-            next,
+            base: state.appender.next_to_give(),
+            next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
         };
-        (base < next).then_some((run, mark))
+        let mark = state.mark.clone();
+        (run, mark.expect("the log uses the journal"))
+    }
+
+    /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
+    /// not have changed in between.
+    pub(crate) fn give_to_journal(&self) {
+        self.shared.state.borrow_mut().appender.give();
     }
 
     /// Notifies the log that a run, whose frames are at `range` in `page`, has a place in a write.

@@ -76,8 +76,9 @@ impl Journals {
             return Ok(None);
         }
         let files = self.cores.get();
-        let shared: Vec<_> = (0..files).map(|_| SharedJournal::default()).collect();
         let all = files * (1 + incarnation.world.below(3) as u32);
+        let shared = (0..files).map(|_| SharedJournal::new(all / files));
+        let shared: Vec<_> = shared.collect();
         let mut storages = Vec::new();
         for core in 0..all {
             let (storage, name) = (incarnation.storage(), core % files);

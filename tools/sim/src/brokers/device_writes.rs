@@ -123,10 +123,7 @@ impl KeyedLoad {
             period += PERIOD;
             sleep((period + PERIOD.mul_f64(rng.f64())).saturating_duration_since(now())).await;
             let sent = now();
-            let response = link.call(PRODUCE, self.request(&mut rng)).await;
-            let response = response.expect("the broker responds");
-            let mut results = response.responses[0].partition_responses.iter();
-            assert!(results.all(|it| it.error_code == 0), "{response:?}");
+            send(&mut link, self.request(&mut rng)).await;
             responses.count.set(responses.count.get() + 1);
             responses.waited.set(responses.waited.get() + elapsed(sent));
         }
@@ -137,4 +134,56 @@ impl KeyedLoad {
         let partitions = indexes.map(|index| index % self.partitions);
         requests::produce(TOPIC, partitions, requests::filler(RECORD_LEN))
     }
+}
+
+/// Returns the bytes per virtual second that the journals of a broker with 64 shards write during a
+/// burst of small batches, on a disk that transfers `device_rate` bytes per second.
+///
+/// # Panics
+/// If a request fails.
+#[must_use]
+pub fn journal_bandwidth(device_rate: u32) -> f64 {
+    const PRODUCERS: i32 = 32;
+    const BATCHES: i32 = 64;
+    const BURST: Duration = Duration::from_millis(40);
+    let settings = "shard.memory.bytes = \"96MiB\"\njournal = \"on\"";
+    let cluster = ScriptedCluster::start(TOPIC, SEED, 1, 64, settings);
+    let (client, machine) = (cluster.client.clone(), Rc::clone(&cluster.machines[0]));
+    cluster.complete(async move {
+        create(&client, TOPIC, PRODUCERS * BATCHES, 1, &[]).await;
+        let leader = ready_leader(&client, TOPIC, 0).await.to();
+        let start = now() + WARM_UP;
+        for producer in 0..PRODUCERS {
+            let request = move |len| {
+                let partitions = producer * BATCHES..(producer + 1) * BATCHES;
+                requests::produce(TOPIC, partitions, requests::filler(len))
+            };
+            let producing = async move {
+                let mut link = Link::connect(leader, TOPIC).await.expect("the broker runs");
+                // The first batches create the journals, and make the logs join them.
+                while now() + WARM_UP / 4 < start {
+                    send(&mut link, request(1)).await;
+                    sleep(WARM_UP / 5).await;
+                }
+                sleep(start.saturating_duration_since(now())).await;
+                loop {
+                    send(&mut link, request(16 << 10)).await;
+                }
+            };
+            spawn(Class::Foreground, producing).detach();
+        }
+        sleep(WARM_UP).await;
+        machine.pace.limit_rate(device_rate);
+        sleep(BURST / 4).await;
+        machine.pace.take_totals();
+        sleep(BURST).await;
+        machine.pace.take_totals().journal_bytes as f64 / BURST.as_secs_f64()
+    })
+}
+
+async fn send(link: &mut Link, request: ProduceRequest) {
+    let response = link.call(PRODUCE, request).await;
+    let response = response.expect("the broker responds");
+    let mut results = response.responses[0].partition_responses.iter();
+    assert!(results.all(|it| it.error_code == 0), "{response:?}");
 }

@@ -1,6 +1,6 @@
 //! Tests how many device writes and bytes small keyed batches cost. All times are virtual.
 
-use millrace_sim::brokers::device_writes::{DeviceUse, KeyedLoad};
+use millrace_sim::brokers::device_writes::{DeviceUse, KeyedLoad, journal_bandwidth};
 
 /// 20,000 records a second.
 const BUSY: KeyedLoad = KeyedLoad {
@@ -44,6 +44,15 @@ fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
         assert!(more.writes * 10 <= two.writes * 11);
         assert!(more.latency * 10 <= two.latency * 11);
     }
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the docs quote this figure")]
+fn the_journals_of_64_shards_keep_a_fast_device_busy() {
+    const DEVICE_RATE: u32 = 3_000_000_000;
+    let bandwidth = journal_bandwidth(DEVICE_RATE);
+    println!("{:.0} MB/s", bandwidth / 1e6);
+    assert!(bandwidth >= 0.8 * f64::from(DEVICE_RATE), "{bandwidth}");
 }
 
 #[test]

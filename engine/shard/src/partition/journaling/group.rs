@@ -38,7 +38,7 @@ impl Journals {
             index,
             shards,
             mode,
-            file: SharedJournal::default(),
+            file: SharedJournal::new(members(shards, index).into()),
             policy: OnceLock::new(),
         };
         Self(
@@ -53,6 +53,11 @@ impl Journals {
     pub fn of(&self, shard: ShardId) -> Arc<JournalGroup> {
         Arc::clone(&self.0[usize::from(shard.0 % JOURNALS)])
     }
+}
+
+/// Returns the number of shards that share the journal `index`.
+fn members(shards: ShardCount, index: u8) -> u8 {
+    (shards.get() - index).div_ceil(JOURNALS)
 }
 
 impl JournalGroup {
@@ -74,7 +79,7 @@ impl JournalGroup {
 
     /// Returns the number of shards in this group.
     pub(crate) fn members(&self) -> u8 {
-        (self.shards.get() - self.index).div_ceil(JOURNALS)
+        members(self.shards, self.index)
     }
 
     /// Returns the number of journals on the device.
