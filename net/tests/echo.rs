@@ -54,6 +54,25 @@ fn a_hundred_megabytes_come_back_unchanged() {
 }
 
 #[test]
+fn a_stream_of_short_packets_comes_back_unchanged() {
+    let broker = Broker::start(1);
+    let addr = broker.addr();
+    let trust = broker.trust();
+    let message = support::chunks(CHUNK / 2, CHUNK).next().unwrap();
+    ClientExecutor::run(move || async move {
+        let mut transport = TransportLimits::client().to_quinn();
+        transport.mtu_discovery_config(None);
+        let mut config = support::client_config(&trust);
+        config.transport_config(Arc::new(transport));
+        let connecting = support::client(&trust).connect_with(config, addr, SERVER_NAME);
+        let connection = connecting.unwrap().await.unwrap();
+        for _ in 0..20 {
+            assert!(support::echo_once(&connection, &message).await == message);
+        }
+    });
+}
+
+#[test]
 fn mtu_discovery_is_off_within_a_host() {
     let broker = Broker::start(1);
     let addr = broker.addr();

@@ -17,6 +17,7 @@ mod spin;
 mod thread_bound;
 mod time_slice;
 mod timer;
+mod train;
 mod wait_estimate;
 
 pub use arrivals::chunk_arrival;
@@ -77,7 +78,8 @@ impl Runtime for ShardRuntime {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        spawn(Class::Foreground, named(Work::Quic, future)).detach();
+        let task = socket::joining_transmits(future);
+        spawn(Class::Foreground, named(Work::Quic, task)).detach();
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {

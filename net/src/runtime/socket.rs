@@ -10,6 +10,9 @@
 //! writable UDP socket only by sending through the ring, which supports neither GSO nor ECN.
 //! [`crate::steering::SEND_BUFFER`] holds more than a link drains in that time, so the link stays
 //! busy.
+//!
+//! **Invariant:** a [`Train`] is sent before the task that started it yields, unless the send buffer
+//! is full. No datagram therefore waits for a timer or for later data.
 
 use super::arrivals;
 use super::counters::{DatagramCounters, add};
@@ -18,15 +21,17 @@ use super::send_turns::{SendTurns, Sender};
 use super::spin::Spinner;
 use super::thread_bound::ThreadBound;
 use super::time_slice::TimeSlice;
+use super::train::Train;
 use super::wait_estimate::WaitEstimate;
 use crate::steering::Route;
 use futures_lite::ready;
-use millrace_runtime::Sleep;
+use millrace_runtime::{Class, Sleep, spawn};
 use millrace_wire::MAX_RECEIVED_TRAIN;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use quinn_udp::UdpSocketState;
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -60,9 +65,14 @@ const ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// Delay before retrying a send after the send buffer was full.
 const SEND_RETRY: Duration = Duration::from_millis(1);
 
+thread_local! {
+    /// The socket to whose train the running task has added datagrams.
+    static UNFLUSHED: Cell<Option<Rc<Inner>>> = const { Cell::new(None) };
+}
+
 /// One UDP socket of one executor.
 #[derive(Debug)]
-pub(crate) struct ShardSocket(ThreadBound<Inner>);
+pub(crate) struct ShardSocket(ThreadBound<Rc<Inner>>);
 
 /// The form in which an IPv6 socket reports IPv4 peer addresses to quinn.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,6 +93,9 @@ struct Inner {
     /// The cost of the messages received since the last yield or wait.
     received: Cell<usize>,
     send_turns: Rc<SendTurns>,
+    train: RefCell<Train>,
+    /// Whether a task is retrying to send the train.
+    is_retrying: Cell<bool>,
     route: Option<Route>,
     counters: Rc<DatagramCounters>,
     spinner: Spinner,
@@ -133,6 +146,8 @@ impl ShardSocket {
             time_slice: RefCell::default(),
             received: Cell::default(),
             send_turns: Rc::default(),
+            train: RefCell::default(),
+            is_retrying: Cell::new(false),
             route,
             counters,
             spinner: Spinner::new(spin),
@@ -141,8 +156,29 @@ impl ShardSocket {
             last_active: Cell::new(millrace_runtime::now()),
             send_blocked_until: Cell::new(None),
         };
-        Ok(Self(ThreadBound::new(inner)))
+        Ok(Self(ThreadBound::new(Rc::new(inner))))
     }
+}
+
+/// Wraps a task of quinn, so that the trains that it starts are completed and sent.
+pub(super) fn joining_transmits(
+    mut task: impl Future<Output = ()> + Unpin,
+) -> impl Future<Output = ()> {
+    poll_fn(move |cx| {
+        let mut outcome = Pin::new(&mut task).poll(cx);
+        if let Some(socket) = UNFLUSHED.take() {
+            // A connection yields after two full transmits, which are half a train.
+            if outcome.is_pending() && socket.train.borrow().is_open() {
+                outcome = Pin::new(&mut task).poll(cx);
+            }
+            socket.flush_or_retry();
+            // This is another socket if the endpoint was bound again.
+            if let Some(socket) = UNFLUSHED.take() {
+                socket.flush_or_retry();
+            }
+        }
+        outcome
+    })
 }
 
 impl AsyncUdpSocket for ShardSocket {
@@ -155,7 +191,7 @@ impl AsyncUdpSocket for ShardSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.0.try_send(transmit)
+        Inner::try_send(&self.0, transmit)
     }
 
     fn poll_recv(
@@ -185,7 +221,48 @@ impl AsyncUdpSocket for ShardSocket {
 }
 
 impl Inner {
-    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+    fn try_send(self: &Rc<Self>, transmit: &Transmit<'_>) -> io::Result<()> {
+        let mut train = self.train.borrow_mut();
+        let mut is_joined = train.try_push(transmit);
+        if !is_joined {
+            train.flush(|it| self.send(it))?;
+            is_joined = train.try_push(transmit);
+        }
+        match is_joined {
+            true => UNFLUSHED.set(Some(Rc::clone(self))),
+            false => self.send(transmit)?,
+        }
+        self.send_turns.charge(transmit.contents.len());
+        Ok(())
+    }
+
+    /// Sends the train now or, if the send buffer is full, later. quinn counts it as sent, so
+    /// dropping it would look like congestion.
+    fn flush_or_retry(self: &Rc<Self>) {
+        if self.flush().is_ok() || self.is_retrying.replace(true) {
+            return;
+        }
+        let socket = Rc::downgrade(self);
+        let retrying = async move {
+            loop {
+                millrace_runtime::sleep(SEND_RETRY).await;
+                let Some(socket) = socket.upgrade() else {
+                    return;
+                };
+                if socket.flush().is_ok() {
+                    return socket.is_retrying.set(false);
+                }
+            }
+        };
+        spawn(Class::Foreground, retrying).detach();
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.train.borrow_mut().flush(|it| self.send(it))
+    }
+
+    /// Fails only if the send buffer is full.
+    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let sent = self.state.send((&self.socket).into(), transmit);
         let now = millrace_runtime::now();
         match &sent {
@@ -195,7 +272,6 @@ impl Inner {
             }
             _ => {
                 self.last_active.set(now);
-                self.send_turns.charge(transmit.contents.len());
                 self.has_moved(transmit.contents.len());
             }
         }
@@ -383,5 +459,61 @@ impl UdpPoller for SendPoller {
         *self.retry = None;
         self.socket.0.send_blocked_until.set(None);
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_runtime::Kind;
+
+    use super::*;
+
+    #[test]
+    fn the_transmits_of_two_polls_are_sent_together() {
+        const LEN: usize = 12_000;
+        let [server, client] = ["127.0.0.1:0"; 2].map(|it| UdpSocket::bind(it).unwrap());
+        let receiver = UdpSocketState::new((&server).into()).unwrap();
+        server.set_nonblocking(false).unwrap();
+        server
+            .set_read_timeout(Some(Duration::from_secs(60)))
+            .unwrap();
+        let destination = server.local_addr().unwrap();
+        let sending = async move {
+            let (spin, addresses) = (Duration::ZERO, PeerAddresses::Mapped);
+            let socket = ShardSocket::new(client, spin, None, Rc::default(), addresses).unwrap();
+            let mut fillers = 0..5_u8;
+            let connection = poll_fn(|cx| {
+                for filler in fillers.by_ref().take(2) {
+                    let transmit = Transmit {
+                        destination,
+                        ecn: None,
+                        contents: &[filler; LEN],
+                        segment_size: Some(1200),
+                        src_ip: None,
+                    };
+                    socket.try_send(&transmit).unwrap();
+                }
+                if fillers.start == fillers.end {
+                    return Poll::Ready(());
+                }
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            });
+            joining_transmits(connection).await;
+        };
+        millrace_runtime::run(Kind::Uring, sending).unwrap();
+        for fillers in [0..4_u8, 4..5] {
+            let (mut bytes, mut metas) = (vec![0; 1 << 16], [RecvMeta::default()]);
+            receiver
+                .recv(
+                    (&server).into(),
+                    &mut [IoSliceMut::new(&mut bytes)],
+                    &mut metas,
+                )
+                .unwrap();
+            let expected: Vec<u8> = fillers.flat_map(|filler| [filler; LEN]).collect();
+            assert_eq!((metas[0].len, metas[0].stride), (expected.len(), 1200));
+            assert!(bytes.starts_with(&expected));
+        }
     }
 }

@@ -131,8 +131,8 @@ pub const MAX_RECEIVED_TRAIN: usize = (u16::MAX as usize).div_ceil(MAX_DATAGRAM_
 /// should take one round trip.
 pub const INITIAL_CONGESTION_WINDOW: u64 = 256 << 10;
 
-/// Maximum number of packets that quinn passes to the kernel at once.
-const MAX_TRAIN_PACKETS: usize = 10;
+/// Maximum number of packets that quinn passes to its socket at once.
+pub const MAX_TRAIN_PACKETS: usize = 10;
 
 /// Headers of Ethernet, IPv6 and UDP.
 const MAX_HEADERS_LEN: usize = 14 + 40 + 8;
