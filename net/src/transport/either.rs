@@ -14,6 +14,9 @@ use quinn::{
     WriteError,
 };
 
+/// Maximum bytes that [`RecvStream::read_chunks`] returns from a simulated stream.
+const SIMULATED_CHUNK_LEN: usize = 256 << 10;
+
 /// The error for a stream that has already ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream has ended")]
@@ -320,6 +323,21 @@ impl RecvStream {
                 Err(network::ReadEnd::Lost(why)) => Err(ReadError::ConnectionLost(lost(why))),
             },
         }
+    }
+
+    /// Reads chunks into the start of `chunks`, which must not be empty, and returns their number.
+    ///
+    /// # Errors
+    /// The stream was reset or the connection is lost.
+    pub async fn read_chunks(&mut self, chunks: &mut [Bytes]) -> Result<Option<usize>, ReadError> {
+        if let Self::Quic(quic) = self {
+            return quic.read_chunks(chunks).await;
+        }
+        let Some(chunk) = self.read_chunk(SIMULATED_CHUNK_LEN, true).await? else {
+            return Ok(None);
+        };
+        chunks[0] = chunk.bytes;
+        Ok(Some(1))
     }
 
     /// Asks the peer to stop sending.

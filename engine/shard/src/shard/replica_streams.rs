@@ -120,6 +120,10 @@ impl Incoming for PeerStream<RecvStream> {
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded> {
         self.stream.chunk().await
     }
+
+    async fn chunks(&mut self, chunks: &mut [Bytes]) -> Result<usize, StreamEnded> {
+        self.stream.chunks(chunks).await
+    }
 }
 
 impl Outgoing for PeerStream<SendStream> {

@@ -17,13 +17,19 @@ use millrace_wire::{
 use super::context::ReplicaContext;
 use super::pull::{Link, Puller};
 use super::snapshots;
-use super::stream::{Incoming, Outgoing, StreamClass, StreamEnded, chunk_soon, put_record};
+use super::stream::{
+    Incoming, Outgoing, StreamClass, StreamEnded, chunk_soon, put_record, unless_stalled,
+};
 use super::translate::{leader_message, watermark};
 use crate::budget::Permit;
 use crate::partition::Partition;
 
 /// Maximum number of messages in one write, about 100 KiB.
 const MESSAGES_A_WRITE: usize = 1024;
+
+/// Chunks taken from the stream at once within a run. A chunk is usually one packet, so less than
+/// 256 KiB is read beyond the run.
+const CHUNKS_A_READ: usize = 32;
 
 /// The permits that a run of frames holds until it is written.
 pub(crate) struct RunPermits {
@@ -85,6 +91,7 @@ async fn follow_on(
             puller,
             incoming: &mut incoming,
             records: RecordReader::new(rest),
+            received: vec![Bytes::new(); CHUNKS_A_READ],
         };
         reader.read().await
     };
@@ -155,6 +162,8 @@ struct Reader<'a, I> {
     puller: &'a Puller,
     incoming: &'a mut I,
     records: RecordReader,
+    /// Empty chunks for [`Incoming::chunks`] to replace.
+    received: Vec<Bytes>,
 }
 
 impl<I: Incoming> Reader<'_, I> {
@@ -223,8 +232,10 @@ impl<I: Incoming> Reader<'_, I> {
             if let Some(chunks) = self.records.take_run(len) {
                 break chunks;
             }
-            let chunk = chunk_soon(self.incoming).await;
-            self.records.push(chunk.map_err(|_| ENDED)?);
+            let count = unless_stalled(self.incoming.chunks(&mut self.received)).await;
+            for chunk in &mut self.received[..count.map_err(|_| ENDED)?] {
+                self.records.push(std::mem::take(chunk));
+            }
         };
         Ok((chunks, memory))
     }

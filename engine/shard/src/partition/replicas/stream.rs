@@ -40,6 +40,13 @@ pub trait Incoming {
     /// Receives the next chunk. Cancel-safe: dropping the future loses no bytes.
     async fn chunk(&mut self) -> Result<Bytes, StreamEnded>;
 
+    /// Moves one or more chunks to the start of `chunks`, which must not be empty, and returns their
+    /// number. Waits only for the first. Cancel-safe.
+    async fn chunks(&mut self, chunks: &mut [Bytes]) -> Result<usize, StreamEnded> {
+        chunks[0] = self.chunk().await?;
+        Ok(1)
+    }
+
     /// Returns whether the connection was found to be lossy since the last call.
     fn take_loss_report(&mut self) -> bool {
         false
@@ -69,6 +76,11 @@ impl Incoming for RecvStream {
             Ok(None) | Err(_) => Err(StreamEnded),
         }
     }
+
+    async fn chunks(&mut self, chunks: &mut [Bytes]) -> Result<usize, StreamEnded> {
+        let count = self.read_chunks(chunks).await;
+        count.ok().flatten().ok_or(StreamEnded)
+    }
 }
 
 impl Outgoing for SendStream {
@@ -92,15 +104,22 @@ impl Outgoing for SendStream {
 
 /// Receives the next chunk of a partly received message, with a timeout.
 pub(crate) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
-    let mut chunk = std::pin::pin!(incoming.chunk());
-    if let Some(chunk) = poll_once(chunk.as_mut()).await {
-        return chunk;
+    unless_stalled(incoming.chunk()).await
+}
+
+/// Awaits a read within a partly received message, with a timeout.
+pub(super) async fn unless_stalled<T>(
+    read: impl Future<Output = Result<T, StreamEnded>>,
+) -> Result<T, StreamEnded> {
+    let mut read = std::pin::pin!(read);
+    if let Some(outcome) = poll_once(read.as_mut()).await {
+        return outcome;
     }
     let stalled = async {
         sleep(STALL).await;
         Err(StreamEnded)
     };
-    or(chunk, stalled).await
+    or(read, stalled).await
 }
 
 /// Encodes a record into `out`.
