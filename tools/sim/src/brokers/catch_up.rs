@@ -1,5 +1,4 @@
-//! A broker with a slow disk returns and is behind in many partitions, while a producer waits for
-//! it in one partition that is in sync.
+//! A broker returns and is behind in many partitions.
 
 use std::time::Duration;
 
@@ -25,7 +24,11 @@ const SLOWER_BY: Duration = Duration::from_millis(30);
 /// The leaders do not throttle, so only the follower paces the catch-up.
 const SETTINGS: &str = "shard.memory.bytes = \"8MiB\"\nreplica.catch.up.max.slowdown = -1";
 
-/// Returns the mean bytes of backlog that the follower stores while one live batch waits for it.
+/// Long enough for the follower to subscribe to its partitions, but not a disk fault.
+const HANG: Duration = Duration::from_millis(500);
+
+/// Returns the mean bytes of backlog that a follower with a slow disk stores while one live batch
+/// waits for it.
 ///
 /// # Panics
 /// If a request fails, the live partition loses a replica, or the follower does not rejoin.
@@ -43,7 +46,7 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
     let (leader, follower) = (&machines[at], &machines[(at + 1) % machines.len()]);
 
     follower.end(world, End::Kill, &mut fastrand::Rng::with_seed(seed));
-    cluster.complete(write_backlog(client.clone()));
+    cluster.complete(write_backlog(client.clone(), BATCHES));
     follower.pace.slow_down(SLOWER_BY);
     follower.start(world);
     assert!(world.run_until(LIMIT, || is_in_sync(leader, LIVE)));
@@ -65,6 +68,44 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
     assert!(world.run_until(LIMIT, || is_in_sync(leader, BEHIND)));
     // Each partition starts with one small record.
     lacking * BATCHES / (BATCHES + 1) * BATCH_LEN as u64 / live_batches
+}
+
+/// Returns the number of backlog batches that a leader starts to read while no read completes.
+///
+/// # Panics
+/// If a request fails, or the follower does not catch up afterwards.
+#[must_use]
+pub fn concurrent_reads(seed: u64) -> u64 {
+    let cluster = ScriptedCluster::start("catch-up", seed, BROKERS, 1, "");
+    let ScriptedCluster {
+        client,
+        machines,
+        world,
+    } = &cluster;
+    cluster.complete(create_topics(client.clone()));
+    let (leader, follower) = (&machines[0], &machines[1]);
+    follower.end(world, End::Kill, &mut fastrand::Rng::with_seed(seed));
+    cluster.complete(write_backlog(client.clone(), 1));
+    // The other follower may still be reading.
+    world.run_for(HANG);
+
+    leader.pace.delay_reads();
+    leader.pace.take_read_bytes();
+    follower.start(world);
+    // The disk counts a read when it starts.
+    let mut started = 0;
+    let has_started = world.run_until(LIMIT, || {
+        started = leader.pace.take_read_bytes();
+        started >= BATCH_LEN as u64
+    });
+    assert!(has_started, "the backlog is not read from the disk");
+    leader.pace.hang(true);
+    world.run_for(HANG);
+    started += leader.pace.take_read_bytes();
+    leader.pace.hang(false);
+
+    assert!(world.run_until(LIMIT, || records(follower) == records(leader)));
+    started / BATCH_LEN as u64
 }
 
 fn is_in_sync(machine: &Machine, topic: &str) -> bool {
@@ -91,10 +132,10 @@ async fn create_topics(client: Client) -> Link {
     ready_leader(&client, LIVE, 0).await
 }
 
-async fn write_backlog(client: Client) {
+async fn write_backlog(client: Client, batches: u64) {
     for partition in 0..PARTITIONS {
         let mut link = ready_leader(&client, BEHIND, partition).await;
-        for _ in 0..BATCHES {
+        for _ in 0..batches {
             link = produce(link, BEHIND, partition, BATCH_LEN).await;
         }
     }

@@ -22,11 +22,11 @@
 //!
 //! # Limits on a peer
 //! A peer is an authenticated broker of this cluster, but it may still misbehave. At most two
-//! messages per partition and two runs of frames are queued for it. Its frames are read one run at a
-//! time into memory from the shard's budget, and reading stops until memory is available. A run
-//! that stalls is abandoned. All input is validated: records by the wire codec, frames by
-//! [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, and offsets and epochs by the state
-//! machines. Invalid input ends a session, never the process.
+//! messages per partition, and two runs plus 1 MiB of frames, are queued for it. Its frames are read
+//! one run at a time into memory from the shard's budget, and reading stops until memory is
+//! available. A run that stalls is abandoned. All input is validated: records by the wire codec,
+//! frames by [`ReplicaRun`](millrace_storage::ReplicaRun) and the log, and offsets and epochs by the
+//! state machines. Invalid input ends a session, never the process.
 
 mod backlog;
 mod catch_up_rate;

@@ -3,9 +3,9 @@
 //! Each partition's state machine has one read in flight per follower. These reads wait in
 //! queues. Data in memory is read once the stream has accepted the previous write, and is sent by
 //! reference to its pages, for all queued partitions in one write.
-//! Reads that need the device or have catch-up priority run in the
-//! background, one run ahead. Each write carries the live frames first and then at most one such run,
-//! so neither kind can starve the other.
+//! Reads that need the device or have catch-up priority run in the background, for several
+//! partitions at once within [`READ_WINDOW`]. Each write carries the live frames first and then at
+//! most one such run, so neither kind can starve the other.
 //!
 //! A follower does not announce the [`StreamClass`], and earlier releases use one stream for both.
 //! A stream therefore has the lower priority while no producer depends on the frames that it writes.
@@ -16,7 +16,10 @@
 use millrace_runtime::collections::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -45,6 +48,10 @@ use crate::partition::Partition;
 
 /// Maximum bytes of frames sent at once. A larger frame is sent on its own.
 const RUN_LEN: usize = 256 << 10;
+
+/// No background read starts while the unsent ones may hold this many bytes. Each counts as at least
+/// [`RUN_LEN`].
+const READ_WINDOW: usize = 4 * RUN_LEN;
 
 /// An out-of-sync follower that lacks at most this many bytes of a partition is served as live, so
 /// that it can reach the moving high watermark.
@@ -105,6 +112,14 @@ struct Read {
     runs: Vec<Run>,
 }
 
+/// A background read that has not completed.
+struct PendingRead<'a> {
+    queue: ReadQueue,
+    /// The part of [`READ_WINDOW`] that it occupies.
+    reserved: usize,
+    future: Pin<Box<dyn Future<Output = Option<Read>> + 'a>>,
+}
+
 /// The outgoing half of a stream to a follower's shard, with its queued messages and reads.
 pub struct FollowerStream {
     pub(super) follower: BrokerId,
@@ -118,8 +133,8 @@ pub struct FollowerStream {
     /// Each partition's last session that had such a job.
     confirmed: RefCell<HashMap<LogId, SessionId>>,
     backlogs: RefCell<Backlogs>,
-    /// A completed background read that has not been sent yet.
-    ready: RefCell<Option<Read>>,
+    /// Completed background reads that have not been sent yet.
+    ready: RefCell<VecDeque<Read>>,
     /// Partitions that the follower has subscribed to on this stream.
     partitions: RefCell<HashMap<LogId, Weak<Partition>>>,
 }
@@ -238,7 +253,7 @@ impl FollowerStream {
         self.messages.close();
         self.live.borrow_mut().clear();
         self.slow.take();
-        self.ready.borrow_mut().take();
+        self.ready.borrow_mut().clear();
         let partitions = std::mem::take(&mut *self.partitions.borrow_mut());
         for partition in partitions.into_values().filter_map(|one| one.upgrade()) {
             partition.stream_lost(self.follower, self);
@@ -306,55 +321,72 @@ impl FollowerStream {
     }
 
     fn has_more_than_watermarks(&self) -> bool {
-        self.is_urgent.get() || !self.live.borrow().is_empty() || self.ready.borrow().is_some()
+        self.is_urgent.get() || !self.live.borrow().is_empty() || !self.ready.borrow().is_empty()
     }
 
     /// Runs the background reader, which serves reads that cannot complete immediately. Never
     /// returns.
     pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
         let mut queue = ReadQueue::Throttled;
+        let mut pending: Vec<PendingRead<'_>> = Vec::new();
         loop {
             let changed = self.messages.changed().notified();
-            let job = match self.next_slow(context, &mut queue) {
-                Next::Read(job) => job,
-                Next::Wait(None) => {
-                    changed.await;
+            let wait = match self.next_slow(context, &mut queue, &pending) {
+                Next::Read(job) => {
+                    pending.push(PendingRead {
+                        queue,
+                        reserved: reservation(&job),
+                        future: Box::pin(self.read_one(job)),
+                    });
                     continue;
                 }
-                Next::Wait(Some(time)) => {
-                    let waiting = async {
-                        sleep(time).await;
-                    };
-                    or(changed, waiting).await;
-                    continue;
-                }
+                Next::Wait(time) => time,
                 Next::CollectStatistics => {
                     let produced = (context.produced)().await;
                     context.throttle.learn(millrace_runtime::now(), produced);
                     continue;
                 }
             };
-            let Some(read) = self.read_one(job).await else {
+            let waiting = async move {
+                match wait {
+                    Some(time) => or(changed, sleep(time)).await,
+                    None => changed.await,
+                }
+                None
+            };
+            let Some((read_queue, read)) = or(first_completed(&mut pending), waiting).await else {
                 continue;
             };
-            if queue == ReadQueue::Throttled {
-                let (log, from) = (read.job.partition.id(), read.job.from);
-                let records = read.runs.last().map_or(0, |run| run.next.0 - from.0);
-                self.backlogs.borrow_mut().reduce(log, records);
-                let (len, now) = (len_of(&read.runs), millrace_runtime::now());
-                context.throttle.take(len, now);
-                context
-                    .throttle
-                    .take_throttled(len, now, || self.throttled(context, &read.job));
+            if read_queue == ReadQueue::Throttled {
+                self.charge(context, &read);
             }
-            *self.ready.borrow_mut() = Some(read);
+            self.ready.borrow_mut().push_back(read);
             self.messages.changed().notify();
         }
     }
 
+    /// Charges a completed read to the backlog and the throttles.
+    fn charge(&self, context: &ReplicaContext, read: &Read) {
+        let (log, from) = (read.job.partition.id(), read.job.from);
+        let records = read.runs.last().map_or(0, |run| run.next.0 - from.0);
+        self.backlogs.borrow_mut().reduce(log, records);
+        let (len, now) = (len_of(&read.runs), millrace_runtime::now());
+        context.throttle.take(len, now);
+        context
+            .throttle
+            .take_throttled(len, now, || self.throttled(context, &read.job));
+    }
+
     /// Selects the next step of the background reader, and advances `queue` to the one it serves.
-    fn next_slow(&self, context: &ReplicaContext, queue: &mut ReadQueue) -> Next {
-        if self.ready.borrow().is_some() {
+    fn next_slow(
+        &self,
+        context: &ReplicaContext,
+        queue: &mut ReadQueue,
+        pending: &[PendingRead<'_>],
+    ) -> Next {
+        let ready_len = |read: &Read| len_of(&read.runs).max(RUN_LEN);
+        let ready: usize = self.ready.borrow().iter().map(ready_len).sum();
+        if ready + pending.iter().map(|it| it.reserved).sum::<usize>() >= READ_WINDOW {
             return Next::Wait(None);
         }
         let (mut slow, mut wait) = (self.slow.borrow_mut(), None);
@@ -362,6 +394,12 @@ impl FollowerStream {
             *queue = queue.next();
             let jobs = &mut slow[*queue as usize];
             if *queue == ReadQueue::Throttled && !jobs.is_empty() {
+                // A read is charged only when it completes, so concurrent reads are a burst.
+                if pending.iter().any(|it| it.queue == ReadQueue::Throttled)
+                    && !context.throttle.allows_burst(READ_WINDOW)
+                {
+                    continue;
+                }
                 match self.next_throttled(context, jobs) {
                     Next::Wait(time) => wait = time,
                     next => return next,
@@ -471,9 +509,9 @@ impl FollowerStream {
         }
     }
 
-    /// Returns the completed background read.
+    /// Returns the oldest completed background read.
     fn take_ready(self: &Rc<Self>) -> Option<Read> {
-        let ready = self.ready.take()?;
+        let ready = self.ready.borrow_mut().pop_front()?;
         // Let the background reader start the next read.
         self.messages.changed().notify();
         self.is_wanted(&ready.job).then_some(ready)
@@ -547,6 +585,27 @@ impl FollowerStream {
 fn read(job: &Job) -> impl Future<Output = Result<Vec<Run>, ReadError>> + use<> {
     let (partition, from, below) = (Rc::clone(&job.partition), job.from, job.watermark.end);
     async move { partition.log().read_for_replica(from, RUN_LEN, below).await }
+}
+
+/// Returns the part of [`READ_WINDOW`] that a job's read may need: a run, or its first frame.
+fn reservation(job: &Job) -> usize {
+    let first_record = job.from..Offset(job.from.0.saturating_add(1));
+    let first_block = job.partition.log().estimate_len(first_record);
+    first_block.clamp(RUN_LEN as u64, READ_WINDOW as u64) as usize
+}
+
+/// Removes the first read that completes. Returns `None` if it has nothing to send.
+async fn first_completed(pending: &mut Vec<PendingRead<'_>>) -> Option<(ReadQueue, Read)> {
+    poll_fn(|cx| {
+        for at in 0..pending.len() {
+            if let Poll::Ready(read) = pending[at].future.as_mut().poll(cx) {
+                let queue = pending.remove(at).queue;
+                return Poll::Ready(read.map(|read| (queue, read)));
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 fn len_of(runs: &[Run]) -> usize {

@@ -158,6 +158,18 @@ impl Throttle {
         }
     }
 
+    /// Returns whether every configured limit saves up at least `bytes` while it is unused.
+    pub(super) fn allows_burst(&self, bytes: usize) -> bool {
+        let state = self.state();
+        let limits = [
+            state.bytes_per_second.map(NonZeroU64::get),
+            state.rates.leader,
+        ];
+        let followers = state.rates.followers.values().copied();
+        let lowest = limits.into_iter().flatten().chain(followers).min();
+        lowest.is_none_or(|rate| u128::from(rate) * SAVED.as_millis() >= bytes as u128 * 1000)
+    }
+
     /// Returns whether a catch-up read may start at `now`.
     pub(super) fn turn(&self, now: Instant) -> Permission {
         let mut state = self.state();
@@ -245,6 +257,18 @@ mod tests {
         assert_eq!(now - start, Duration::from_millis(9_700));
         let later = now + Duration::from_secs(60);
         assert_eq!(take(&throttle, 100, later), later);
+    }
+
+    #[test]
+    fn the_lowest_limit_decides_on_a_burst() {
+        assert!(Throttle::new(None, None).allows_burst(usize::MAX));
+        let throttle = Throttle::new(NonZeroU64::new(5000), None);
+        assert!(throttle.allows_burst(1000) && !throttle.allows_burst(1001));
+        throttle.allow(ReplicationRates {
+            leader: None,
+            followers: BTreeMap::from([(BrokerId(2), 500)]),
+        });
+        assert!(throttle.allows_burst(100) && !throttle.allows_burst(101));
     }
 
     #[test]
