@@ -2,7 +2,7 @@
 //!
 //! A row is `Api => handler, guard;`. A handler is `async fn(shard, context, request) -> response`.
 //! It is dropped when its connection ends, so work that must outlive the client needs its own task.
-//! Produce and Fetch have no handler here: see [`produce::start`] and [`serve`](super::dispatch::serve).
+//! Produce and Fetch have no handler here: see [`produce::start`] and [`fetch`](super::fetch::fetch).
 //!
 //! | guard | authorization |
 //! | --- | --- |

@@ -148,34 +148,27 @@ fn whole(rate: f64) -> usize {
 }
 
 /// A future whose polling time is charged to the request time quota.
-pub(super) struct Timed<F: ?Sized> {
+pub(super) struct Timed {
     charge: Option<Rc<Charge>>,
-    work: Pin<Box<F>>,
+    work: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-impl<F> Timed<F> {
-    pub(super) fn new(charge: Option<Rc<Charge>>, work: F) -> Self {
-        Self {
-            charge: charge.filter(|charge| charge.quotas.time.is_some()),
-            work: Box::pin(work),
-        }
+impl Timed {
+    /// Calls `work` after its memory is allocated, so that a large future is built in place.
+    pub(super) fn new<F>(charge: Option<Rc<Charge>>, work: impl FnOnce() -> F) -> Self
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let charge = charge.filter(|charge| charge.quotas.time.is_some());
+        let work: Pin<Box<F>> = Box::into_pin(Box::write(Box::new_uninit(), work()));
+        Self { charge, work }
     }
 }
 
-impl<F: Future + 'static> Timed<F> {
-    /// Erases the type of the future.
-    pub(super) fn into_dyn(self) -> Timed<dyn Future<Output = F::Output>> {
-        Timed {
-            charge: self.charge,
-            work: self.work,
-        }
-    }
-}
+impl Future for Timed {
+    type Output = ();
 
-impl<F: Future + ?Sized> Future for Timed<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { charge, work } = &mut *self;
         timed(charge.as_deref(), || work.as_mut().poll(cx))
     }

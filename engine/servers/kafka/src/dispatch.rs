@@ -13,7 +13,7 @@ use millrace_shard::shard::Shard;
 
 use super::connection::Memory;
 use super::context::RequestContext;
-use super::{apis, cluster, fetch, groups};
+use super::{apis, cluster, groups};
 
 /// The result of decoding a frame.
 pub(super) enum Decoded {
@@ -56,29 +56,19 @@ pub(super) enum Reply {
     Close,
 }
 
-/// Serves a request other than Produce. `memory` is the permit for its bytes.
+/// Serves a request other than Produce and Fetch. `memory` is the permit for its bytes.
 pub(super) async fn serve(
-    shard: Rc<Shard>,
-    context: RequestContext,
+    shard: &Rc<Shard>,
+    context: &RequestContext,
     request: Request,
     memory: Memory,
 ) -> Reply {
-    // Fetch is frequent. Handling it here keeps its future small.
-    match request {
-        Request::Fetch(request) => {
-            drop(memory);
-            Reply::Response(fetch::fetch(&shard, &context, request).await.into())
-        }
-        request => {
-            // Release the memory of a request that waits for other clients, which may need it.
-            let waits =
-                matches!(request, Request::ShareFetch(_)) || groups::waits_for_members(&request);
-            let memory = (!waits).then_some(memory);
-            let handled = Box::pin(apis::handle(&shard, &context, request)).await;
-            drop(memory);
-            handled.map_or(Reply::Close, Reply::Response)
-        }
-    }
+    // Release the memory of a request that waits for other clients, which may need it.
+    let waits = matches!(request, Request::ShareFetch(_)) || groups::waits_for_members(&request);
+    let memory = (!waits).then_some(memory);
+    let handled = Box::pin(apis::handle(shard, context, request)).await;
+    drop(memory);
+    handled.map_or(Reply::Close, Reply::Response)
 }
 
 /// Encodes a response. Logs an error and returns `None` if this version cannot represent it.

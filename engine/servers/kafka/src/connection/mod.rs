@@ -69,7 +69,7 @@ use frames::{Frame, Frames, ReadEnd};
 pub(crate) use home::{Handoff, MovingConnection};
 pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
 pub(crate) use produce_buffers::ProduceBuffers;
-use producing::{ProduceTable, Recipient};
+use producing::ProduceTable;
 use throttle::Throttle;
 
 /// Maximum requests in flight per connection. Most clients use about five; the rest is for clients
@@ -147,6 +147,14 @@ enum StopReason {
     Leave,
     /// Move to this shard, which owns the request's partitions.
     Move(ShardId, Bytes),
+}
+
+/// The information needed to respond to a request.
+struct Recipient {
+    context: RequestContext,
+    correlation_id: i32,
+    /// `None` with `acks=0`.
+    place: Option<LaneSlot>,
 }
 
 /// An encoded response.
@@ -449,7 +457,7 @@ impl Connection {
             rules: self.shard.access().rules(),
             rights: Rc::clone(&self.rights),
             audit: Rc::clone(self.shard.audit()),
-            charge: charge.clone(),
+            charge,
             software: match &request {
                 Request::GetTelemetrySubscriptions(_) | Request::PushTelemetry(_) => {
                     self.handoff.borrow().account.software()
@@ -471,52 +479,50 @@ impl Connection {
             last_fetch: Rc::clone(&self.last_fetch),
         };
         self.in_flight.set(self.in_flight.get() + 1);
-        let (version, correlation_id, api) = (header.version, header.correlation_id, header.api);
-        if api == ApiKey::Produce {
-            self.start_produce(
-                request,
-                memory,
-                Recipient {
-                    context,
-                    correlation_id,
-                    place,
-                },
-            );
-            return ControlFlow::Continue(());
-        }
-        let (connection, shard) = (Rc::clone(self), Rc::clone(&self.shard));
-        let charged = charge.clone();
-        let mut serving = Timed::new(charge, async move {
-            let _turn = connection
-                .shard
-                .service::<KafkaShard>()
-                .listings()
-                .turn(&request)
-                .await;
-            let mut reply = guard::serve(shard, context, request, memory).await;
-            if let Some(charge) = &charged {
-                connection.apply_throttle(api, charge, &mut reply);
+        let to = Recipient {
+            context,
+            correlation_id: header.correlation_id,
+            place,
+        };
+        let mut serving = match request {
+            Request::Produce(_) => {
+                self.start_produce(request, memory, to);
+                return ControlFlow::Continue(());
             }
-            let reply = large::encode(version, correlation_id, reply).await;
-            let len = connection.finish_request(api, version, correlation_id, place, &reply);
-            let took = millrace_runtime::elapsed(arrived_at);
-            connection.shard.metrics().kafka_request(api.name(), took);
-            if let Some(charge) = charged.filter(|_| is_fetch) {
-                charge.fetched(len);
+            Request::Fetch(request) => {
+                drop(memory);
+                self.serve_fetch(request, to)
             }
-        });
+            _ => self.serve_request(request, memory, to),
+        };
         // Poll once here, so that the work before the first await runs in request order.
         if poll_once(&mut serving).await.is_none() {
-            match api {
-                ApiKey::Fetch => slot.put(serving.into_dyn()),
+            match header.api {
+                ApiKey::Fetch => slot.put(serving),
                 _ => self.spawn_request(serving),
             }
         }
         ControlFlow::Continue(())
     }
 
+    /// Returns the future that serves a request other than Produce and Fetch.
+    fn serve_request(self: &Rc<Self>, request: Request, memory: Memory, to: Recipient) -> Timed {
+        let connection = Rc::clone(self);
+        Timed::new(to.context.charge.clone(), move || async move {
+            let (shard, context, api) = (&connection.shard, &to.context, request.api());
+            let listings = shard.service::<KafkaShard>().listings();
+            let _turn = listings.turn(&request).await;
+            let mut reply = guard::serve(shard, context, request, memory).await;
+            if let Some(charge) = &context.charge {
+                connection.apply_throttle(api, charge, &mut reply);
+            }
+            let reply = large::encode(context.version, to.correlation_id, reply).await;
+            connection.finish_request(api, &reply, &to);
+        })
+    }
+
     /// Continues a request in its own task, which ends with the connection.
-    fn spawn_request(self: &Rc<Self>, serving: impl Future<Output = ()> + 'static) {
+    fn spawn_request(self: &Rc<Self>, serving: Timed) {
         let connection = Rc::clone(self);
         let serving = async move { or(connection.ended.wait(), serving).await };
         self.shard.spawn(named(Work::KafkaRequest, serving));
@@ -532,24 +538,30 @@ impl Connection {
         }
     }
 
-    /// Completes a request and queues its response. Returns the response length.
-    fn finish_request(
-        &self,
-        api: ApiKey,
-        version: i16,
-        correlation_id: i32,
-        place: Option<LaneSlot>,
-        reply: &Reply,
-    ) -> usize {
+    /// Completes a request: queues its response, and records its duration and fetched bytes.
+    fn finish_request(&self, api: ApiKey, reply: &Reply, to: &Recipient) {
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();
+        let len = self.put_reply(api, reply, to);
+        let took = millrace_runtime::elapsed(to.context.arrived_at);
+        self.shard.metrics().kafka_request(api.name(), took);
+        if let Some(charge) = &to.context.charge
+            && returns_records(api)
+        {
+            charge.fetched(len);
+        }
+    }
+
+    /// Encodes and queues a reply. Returns the response length.
+    fn put_reply(&self, api: ApiKey, reply: &Reply, to: &Recipient) -> usize {
+        let (version, correlation_id) = (to.context.version, to.correlation_id);
         let chunks = match reply {
             Reply::Response(response) => dispatch::encode(version, correlation_id, response),
             Reply::Encoded(chunks) => Some(chunks.clone()),
             Reply::Silence => return 0,
             Reply::Close => None,
         };
-        match (chunks, place) {
+        match (chunks, to.place) {
             (Some(chunks), Some(place)) => self.put(place, chunks, returns_records(api)),
             _ => {
                 self.end();

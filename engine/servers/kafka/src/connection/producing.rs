@@ -17,10 +17,9 @@ use millrace_kafka::{ApiKey, Request, Response};
 use millrace_runtime::{Sleep, now};
 use millrace_shard::lane::LaneSlot;
 
-use super::{Connection, EncodedResponse, Memory, ProduceBuffers};
+use super::{Connection, EncodedResponse, Memory, ProduceBuffers, Recipient};
 use crate::KafkaShard;
 use crate::charge::{Timed, timed};
-use crate::context::RequestContext;
 use crate::dispatch::Reply;
 use crate::guard::{self, Withheld};
 use crate::produce::{self, CompletedProduce, PendingProduce};
@@ -31,14 +30,6 @@ pub(super) struct ProduceTable {
     entries: RefCell<VecDeque<Entry>>,
     /// Space for their responses, which are thus adjacent in memory.
     responses: RefCell<BytesMut>,
-}
-
-/// The information needed to respond to a request.
-pub(super) struct Recipient {
-    pub(super) context: RequestContext,
-    pub(super) correlation_id: i32,
-    /// `None` with `acks=0`.
-    pub(super) place: Option<LaneSlot>,
 }
 
 /// A request that waits for its results.
@@ -149,7 +140,7 @@ impl Connection {
             return timed(charge, || self.reply_to_produce(produce, withheld, &to));
         }
         let connection = Rc::clone(self);
-        self.spawn_request(Timed::new(to.context.charge.clone(), async move {
+        self.spawn_request(Timed::new(to.context.charge.clone(), move || async move {
             produce.check_errors(&connection.shard).await;
             connection.reply_to_produce(produce, withheld, &to);
         }));

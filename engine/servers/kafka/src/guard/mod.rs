@@ -58,12 +58,12 @@ impl Withheld {
 
 /// Serves the authorized part of a request.
 pub(super) async fn serve(
-    shard: Rc<Shard>,
-    context: RequestContext,
+    shard: &Rc<Shard>,
+    context: &RequestContext,
     mut request: Request,
     memory: Memory,
 ) -> Reply {
-    let withheld = match authorize(&shard, &context, &mut request) {
+    let withheld = match authorize(shard, context, &mut request) {
         Ok(withheld) => withheld,
         Err(refused) => return rejection(refused),
     };
