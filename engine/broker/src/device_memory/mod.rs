@@ -71,6 +71,17 @@ impl Class {
         };
         chunks.with(|chunks| of(&mut chunks.borrow_mut()))
     }
+
+    // Not inlined, so that all other allocations go to the system without a stack frame.
+    #[inline(never)]
+    fn take(self, count: u32) -> *mut u8 {
+        self.with(|chunks| chunks.take(count))
+    }
+
+    #[inline(never)]
+    fn give_back(self, buffer: *mut u8, count: u32) {
+        self.with(|chunks| chunks.give_back(buffer, count));
+    }
 }
 
 /// A global allocator that serves device I/O buffers from per-thread chunks.
@@ -93,6 +104,7 @@ thread_local! {
 }
 
 /// Returns the size class and unit count for a device I/O buffer, or `None` for other layouts.
+#[inline]
 fn units(layout: Layout) -> Option<(Class, u32)> {
     let size = layout.size();
     let class = match size < LARGE_FROM {
@@ -264,17 +276,19 @@ fn unmap(from: *mut u8, len: usize) {
 // Nothing here unwinds: the occupancy map allocates from `System`, because it never requests block
 // alignment.
 unsafe impl GlobalAlloc for DeviceMemory {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match units(layout) {
-            Some((class, count)) => class.with(|chunks| chunks.take(count)),
+            Some((class, count)) => class.take(count),
             // SAFETY: the caller upholds the contract of `alloc`.
             None => unsafe { System.alloc(layout) },
         }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, buffer: *mut u8, layout: Layout) {
         match units(layout) {
-            Some((class, count)) => class.with(|chunks| chunks.give_back(buffer, count)),
+            Some((class, count)) => class.give_back(buffer, count),
             // SAFETY: the caller upholds the contract of `dealloc`, and the buffer came from
             // `System`.
             None => unsafe { System.dealloc(buffer, layout) },
