@@ -17,6 +17,7 @@ use millrace_kafka::{Request, ShareFetchRequest};
 use millrace_model::{ShardId, TopicId};
 use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
 use millrace_operations::operations::names::{self, TopicRef};
+use millrace_replication::cluster::Cluster;
 use millrace_shard::shard::Shard;
 
 use super::super::fetch;
@@ -106,19 +107,20 @@ pub(crate) struct MovingConnection {
 /// Fetch sessions and the record of rejected producers are local to this shard, and can prevent a
 /// move.
 pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
+    let cluster = shard.metadata().cluster();
     let owner = match request {
         Request::Produce(produce)
             if !handoff.has_session && shard.service::<KafkaShard>().unplaced().is_empty() =>
         {
             only(produce.topic_data.iter().flat_map(|topic| {
                 let indexes = topic.partition_data.iter().map(|data| data.index);
-                owners(shard, &topic.name, topic.topic_id, indexes)
+                owners(shard, &cluster, &topic.name, topic.topic_id, indexes)
             }))
         }
         Request::Fetch(fetch) if fetch::names_all(fetch) => {
             only(fetch.topics.iter().flat_map(|topic| {
                 let indexes = topic.partitions.iter().map(|data| data.partition);
-                owners(shard, &topic.topic, topic.topic_id, indexes)
+                owners(shard, &cluster, &topic.topic, topic.topic_id, indexes)
             }))
         }
         Request::ShareFetch(fetch) if !handoff.has_session => share_owner(shard, handoff, fetch),
@@ -138,9 +140,10 @@ fn share_owner(shard: &Shard, handoff: &Handoff, fetch: &ShareFetchRequest) -> O
         kept = handoff.share_sessions.as_ref()?.partitions();
         kept.retain(|log| !forgotten.contains(log));
     }
+    let cluster = shard.metadata().cluster();
     let named = fetch.topics.iter().flat_map(|topic| {
         let indexes = topic.partitions.iter().map(|data| data.partition_index);
-        owners(shard, "", topic.topic_id, indexes)
+        owners(shard, &cluster, "", topic.topic_id, indexes)
     });
     only(
         kept.into_iter()
@@ -158,6 +161,7 @@ fn only(mut owners: impl Iterator<Item = Option<ShardId>>) -> Option<ShardId> {
 /// Returns the owner of each partition. The topic is looked up by id if its name is empty.
 fn owners(
     shard: &Shard,
+    cluster: &Cluster,
     name: &str,
     id: TopicId,
     partitions: impl Iterator<Item = i32>,
@@ -166,7 +170,7 @@ fn owners(
         true => TopicRef::Id(id),
         false => TopicRef::Name(name),
     };
-    let topic = names::find(shard, topic_ref).ok();
+    let topic = names::find_in(cluster, topic_ref).ok();
     partitions.map(move |index| {
         let log = topic.as_ref()?.partition(index).ok()?;
         Some(shard.owner(log))

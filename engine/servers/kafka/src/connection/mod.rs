@@ -390,7 +390,8 @@ impl Connection {
             admission => return self.log_in(admission, bytes).await,
         }
         let len = bytes.len();
-        let may_move = self.is_between_exchanges()
+        let may_move = self.shard.shards().get() > 1
+            && self.is_between_exchanges()
             && bytes.len() <= self.max_handoff_len()
             && self.handoff.borrow().may_move();
         let whole_frame = may_move.then(|| bytes.clone());
