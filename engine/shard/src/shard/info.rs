@@ -61,6 +61,9 @@ impl ShardInfo {
 
     /// Returns the shard that owns a partition.
     pub(super) fn owner(&self, log: LogId) -> ShardId {
-        log.shard(self.shards)
+        match self.shards.get() {
+            1 => self.id,
+            _ => log.shard(self.shards),
+        }
     }
 }
