@@ -22,6 +22,7 @@ use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 use millrace_shard::stall::{HeldMemory, Watch};
 
+use super::ProduceBuffers;
 use crate::KafkaShard;
 use crate::groups::speaks_for_itself;
 use crate::listener::{ServedListener, TlsMismatch};
@@ -159,7 +160,7 @@ impl<'a> Frames<'a> {
     /// Waits for the first bytes of the next frame, or for the end of the stream.
     pub(super) async fn first_bytes(&mut self) -> Result<(), ReadEnd> {
         if self.pending.is_empty() {
-            self.pending = BytesMut::new();
+            self.release_buffer();
             self.read_pending().await?;
         }
         Ok(())
@@ -188,8 +189,7 @@ impl<'a> Frames<'a> {
         self.time_slice.go_on().await;
         while self.pending.len() < PREFIX_LEN {
             match self.pending.is_empty() {
-                // Free the buffer: an idle connection holds no memory.
-                true => self.pending = BytesMut::new(),
+                true => self.release_buffer(),
                 false => self.watch.begin_once(),
             }
             if self.read_pending().await? == 0 {
@@ -368,6 +368,18 @@ impl<'a> Frames<'a> {
         Ok(len)
     }
 
+    /// Gives the empty buffer to the shard, so that an idle connection holds no memory.
+    fn release_buffer(&mut self) {
+        let buffer = std::mem::take(&mut self.pending);
+        if buffer.capacity() > 0 {
+            self.buffers().return_read_buffer(buffer);
+        }
+    }
+
+    fn buffers(&self) -> &ProduceBuffers {
+        self.shard.service::<KafkaShard>().produce_buffers()
+    }
+
     async fn read_pending(&mut self) -> Result<usize, ReadEnd> {
         self.read(None, 0, READ_LEN).await
     }
@@ -382,6 +394,9 @@ impl<'a> Frames<'a> {
     ) -> Result<usize, ReadEnd> {
         loop {
             if !self.is_drained {
+                if body.is_none() && self.pending.capacity() == 0 {
+                    self.pending = self.buffers().take_read_buffer();
+                }
                 self.pending.reserve(ahead);
             }
             let pending = Room {
@@ -400,7 +415,7 @@ impl<'a> Frames<'a> {
                 return Ok(read);
             }
             if body.is_none() && self.pending.is_empty() {
-                self.pending = BytesMut::new();
+                self.release_buffer();
             }
             let readable = async {
                 match body {

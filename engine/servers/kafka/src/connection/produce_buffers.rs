@@ -1,4 +1,4 @@
-//! The buffers that a shard reuses for short Produce requests and their responses.
+//! The buffers that a shard reuses for reads, and for short Produce requests and their responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,16 +19,30 @@ const RESPONSES_LEN: usize = 8 << 10;
 /// Maximum capacity of the retained table, which covers the requests that clients usually pipeline.
 const TABLE_LEN: usize = 8;
 
-/// At most 24 KiB and one table per shard, allocated on first use.
+/// At most 32 KiB and one table per shard, allocated on first use.
 #[derive(Default)]
 pub(crate) struct ProduceBuffers {
     /// A frame gets the smallest buffer that fits, because it is charged only for its length.
     frames: RefCell<[BytesMut; FRAME_SIZES]>,
+    reading: Cell<BytesMut>,
     encoding: Cell<Vec<u8>>,
     table: Cell<VecDeque<Entry>>,
 }
 
 impl ProduceBuffers {
+    /// Returns an empty buffer for a read, with a capacity of [`READ_LEN`] or zero.
+    pub(super) fn take_read_buffer(&self) -> BytesMut {
+        self.reading.take()
+    }
+
+    /// Keeps an empty buffer for the next connection that reads, unless it has another size.
+    pub(super) fn return_read_buffer(&self, mut buffer: BytesMut) {
+        assert!(buffer.is_empty(), "a returned buffer has no unread bytes");
+        if buffer.try_reclaim(READ_LEN) && buffer.capacity() == READ_LEN {
+            self.reading.set(buffer);
+        }
+    }
+
     /// Returns an empty table for a connection's waiting requests.
     pub(super) fn take_table(&self) -> VecDeque<Entry> {
         self.table.take()
