@@ -38,6 +38,14 @@ impl Notice {
         }
     }
 
+    /// Returns whether `slot` already wakes the task of `waker`.
+    #[inline]
+    fn is_parked(&self, slot: usize, waker: &Waker) -> bool {
+        let waiters = self.waiters.borrow();
+        waiters.get(slot).is_some_and(|it| it.will_wake(waker))
+    }
+
+    #[inline(never)]
     fn park(&self, slot: Option<usize>, waker: &Waker) -> usize {
         let mut waiters = self.waiters.borrow_mut();
         let Some(slot) = slot else {
@@ -58,11 +66,15 @@ pub struct Notified<'a> {
 impl Future for Notified<'_> {
     type Output = ();
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if self.notice.generation.get() != self.seen {
+        let (notice, waker) = (self.notice, cx.waker());
+        if notice.generation.get() != self.seen {
             return Poll::Ready(());
         }
-        self.slot = Some(self.notice.park(self.slot, cx.waker()));
+        if self.slot.is_none_or(|slot| !notice.is_parked(slot, waker)) {
+            self.slot = Some(notice.park(self.slot, waker));
+        }
         Poll::Pending
     }
 }
@@ -129,13 +141,10 @@ impl<T: Copy> Signal<T> {
 
     /// Waits until the signal is raised and returns its value.
     pub async fn wait(&self) -> T {
-        loop {
-            let notified = self.notice.notified();
-            if let Some(value) = self.value.get() {
-                return value;
-            }
-            notified.await;
+        if self.value.get().is_none() {
+            self.notice.notified().await;
         }
+        self.value.get().expect("only raising a signal notifies")
     }
 }
 
