@@ -105,6 +105,10 @@ impl Connection {
     pub(super) async fn complete_produces(self: &Rc<Self>) {
         let mut timer = None;
         poll_fn(|cx| {
+            // The poll that empties the table also returns it and cancels the timer.
+            if self.producing.entries.borrow().capacity() == 0 {
+                return Poll::Pending;
+            }
             self.complete_where(|produce| produce.results.poll_complete(cx).is_ready());
             while let Some(now) = poll_timer(&mut timer, self.producing.next_deadline(), cx) {
                 self.complete_where(|produce| produce.deadline.is_some_and(|at| at <= now));
