@@ -35,6 +35,11 @@ impl Rope {
         self.len == 0
     }
 
+    /// Returns the remaining bytes if they are in one chunk.
+    pub(super) fn only_chunk(&self) -> Option<&[u8]> {
+        (self.chunks.len() == 1).then(|| &self.chunks[0][..])
+    }
+
     /// Fills `slices` with the next chunks and returns their number.
     pub(super) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_A_WRITE]) -> usize {
         let filled = slices.iter_mut().zip(&self.chunks);

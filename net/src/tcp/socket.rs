@@ -309,6 +309,9 @@ impl TcpSocket {
     /// Writes as much of the rope as the socket accepts and returns the byte count, or `None` if it
     /// would block.
     pub(super) fn send_rope(&self, rope: &Rope) -> io::Result<Option<usize>> {
+        if let Some(chunk) = rope.only_chunk() {
+            return self.send(&[IoSlice::new(chunk)], 0);
+        }
         let mut slices = NO_SLICES.map(IoSlice::new);
         let count = rope.slices(&mut slices);
         self.send(&slices[..count], 0)
