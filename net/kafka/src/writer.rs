@@ -106,6 +106,9 @@ impl Writer {
     }
 
     pub(crate) fn put_uvarint(&mut self, value: u32) {
+        if let Ok(byte @ 0..0x80) = u8::try_from(value) {
+            return self.buffer.push(byte);
+        }
         let (bytes, len) = uvarint(value);
         self.put(&bytes[..len]);
     }
