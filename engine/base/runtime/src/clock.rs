@@ -45,5 +45,7 @@ pub fn is_over(started_at: Instant, time_slice: Duration) -> bool {
     if crate::simulated::should_yield() {
         return true;
     }
-    elapsed(started_at) >= time_slice
+    // A comparison of instants costs much less than their difference.
+    let until = started_at.checked_add(time_slice);
+    until.is_some_and(|until| now() >= until)
 }

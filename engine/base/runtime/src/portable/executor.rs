@@ -116,20 +116,21 @@ impl Tasks {
 
     /// Runs tasks for one time slice, or until none is ready.
     fn run(&self, home: &Home) {
-        let started_at = Instant::now();
-        let mut last = started_at;
+        let mut last = Instant::now();
+        let (until, mut ran) = (last + TIME_SLICE, Duration::ZERO);
         for _ in 0..POLLS {
             let next = self.queues.borrow_mut().pop();
             let Some((class, task)) = next else { break };
             task.run();
             let now = Instant::now();
-            self.queues.borrow_mut().ran(class, now - last);
-            last = now;
-            if now - started_at >= TIME_SLICE {
+            let took = now - last;
+            self.queues.borrow_mut().ran(class, took);
+            (last, ran) = (now, ran + took);
+            if now >= until {
                 break;
             }
         }
-        home.count(|stats| stats.ran += last - started_at);
+        home.count(|stats| stats.ran += ran);
     }
 
     fn take_woken(&self) {
