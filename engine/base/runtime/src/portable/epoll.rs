@@ -161,6 +161,14 @@ impl Epoll {
         self.done.take()
     }
 
+    /// Returns the emptied list of [`Self::take_done`], so that its memory is used again.
+    pub(super) fn reuse_done(&self, emptied: Vec<(usize, i32)>) {
+        let mut done = self.done.borrow_mut();
+        if done.is_empty() {
+            *done = emptied;
+        }
+    }
+
     pub(super) fn has_done(&self) -> bool {
         !self.done.borrow().is_empty()
     }

@@ -236,7 +236,9 @@ fn look(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
         epoll.collect_files();
     }
     let is_turn_over = tasks.queues.borrow_mut().end_turn();
-    home.wake(Instant::now(), is_turn_over, epoll.take_done());
+    let mut done = epoll.take_done();
+    home.wake(Instant::now(), is_turn_over, done.drain(..));
+    epoll.reuse_done(done);
 }
 
 /// Waits for sockets, files, timers and other threads while no task is ready.
