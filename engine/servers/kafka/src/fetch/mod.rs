@@ -94,7 +94,7 @@ async fn serve(
     request: &FetchRequest,
     plan: &mut FetchPlan,
 ) -> FetchResponse {
-    let (subscription, isolation) = (&mut plan.subscription, isolation(request.isolation_level));
+    let (subscription, isolation) = (&mut *plan.subscription, isolation(request.isolation_level));
     let view = ConsumerView {
         reader: reader_id(context.peer.ip(), context.client_id.as_deref()),
         reads: match context.version >= FIRST_WITH_RACK {

@@ -46,7 +46,7 @@ struct Session {
     epoch: i32,
     partitions: usize,
     /// `None` while a request uses it, and after such a request was cancelled.
-    subscription: Option<Subscription>,
+    subscription: Option<Box<Subscription>>,
     used: Instant,
 }
 
@@ -62,13 +62,13 @@ pub(crate) struct Sessions {
 #[derive(Default)]
 pub(crate) struct LastFetch {
     /// The partitions, if the request had no session.
-    partitions: Cell<Option<(Subscription, Permit)>>,
+    partitions: Cell<Option<(Box<Subscription>, Permit)>>,
     answers: OnceCell<Port<Answer>>,
 }
 
 /// The partitions to fetch: the request merged with its session.
 pub(super) struct FetchPlan {
-    pub(super) subscription: Subscription,
+    pub(super) subscription: Box<Subscription>,
     /// The session id for the response; 0 for none.
     pub(super) session: i32,
     /// Whether unchanged partitions are omitted from the response.
@@ -120,7 +120,7 @@ impl Sessions {
             .take()
             .map(|(kept, _)| kept)
             .filter(|it| it.by_id == by_id);
-        let mut subscription = kept.unwrap_or_else(|| Subscription::new(home, by_id));
+        let mut subscription = kept.unwrap_or_else(|| Box::new(Subscription::new(home, by_id)));
         subscription.replace(request);
         let session = match (request.session_epoch, subscription.len()) {
             (INITIAL_EPOCH, partitions @ 1..) => {
@@ -147,7 +147,7 @@ impl Sessions {
         }
     }
 
-    fn resume(&self, request: &FetchRequest, by_id: bool) -> Result<Subscription, ErrorCode> {
+    fn resume(&self, request: &FetchRequest, by_id: bool) -> Result<Box<Subscription>, ErrorCode> {
         let mut sessions = self.sessions.borrow_mut();
         let Some(known) = sessions.get_mut(&request.session_id) else {
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -226,7 +226,9 @@ impl Sessions {
 
     /// Removes a session, if it exists.
     pub(crate) fn close(&self, session: i32) {
-        if let Some(closed) = self.sessions.borrow_mut().remove(&session) {
+        if session != NO_SESSION
+            && let Some(closed) = self.sessions.borrow_mut().remove(&session)
+        {
             self.partitions
                 .set(self.partitions.get() - closed.partitions);
         }
