@@ -331,6 +331,9 @@ impl<'a> FetchState<'a> {
         let mut slots = self.due.iter().map(|at| self.subscription.slot(*at));
         let may_be_behind = std::mem::take(&mut self.is_new)
             || slots.any(|it| it.result.is_none() && it.may_be_behind());
+        if self.due.is_empty() {
+            return;
+        }
         let (mut round, rest) = (self.locate_due(), self.rest_of(limit));
         let share = match round.by_owner().count() + usize::from(!round.own.is_empty()) {
             0 => return,
