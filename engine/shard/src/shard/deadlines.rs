@@ -1,7 +1,7 @@
 //! The time-based deadlines of open logs, earliest first. The cost of adding a deadline or taking
 //! the due ones does not grow with the other logs.
 
-use millrace_runtime::collections::HashMap;
+use millrace_runtime::collections::IdMap;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) struct Deadlines {
 #[derive(Default)]
 struct Checks {
     by_time: BTreeSet<(Timestamp, LogId)>,
-    by_log: HashMap<LogId, ScheduledCheck>,
+    by_log: IdMap<LogId, ScheduledCheck>,
 }
 
 #[derive(Clone, Copy)]

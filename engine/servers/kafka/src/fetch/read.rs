@@ -9,7 +9,7 @@ use millrace_operations::operations::fetch::{
     ConsumerLocation, Fetch, backlog, fetch, needs_no_device, record_delivery,
 };
 use millrace_operations::operations::readers::{Isolation, ReadSource};
-use millrace_runtime::collections::HashMap;
+use millrace_runtime::collections::IdMap;
 use millrace_shard::join;
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
@@ -82,7 +82,7 @@ pub(super) struct Interest {
     /// The shard that serves the consumer.
     home: ShardId,
     /// The next read of each partition that the consumer may read. Lock it before `changes`.
-    reads: Mutex<HashMap<LogId, PartitionRead>>,
+    reads: Mutex<IdMap<LogId, PartitionRead>>,
     pub(super) changes: ChangeList<LogId, Waiter>,
 }
 
@@ -118,7 +118,7 @@ impl Interest {
         })
     }
 
-    pub(super) fn reads(&self) -> MutexGuard<'_, HashMap<LogId, PartitionRead>> {
+    pub(super) fn reads(&self) -> MutexGuard<'_, IdMap<LogId, PartitionRead>> {
         self.reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
