@@ -79,7 +79,7 @@ impl<D: Disk> Files<D> {
         self.open.borrow_mut().find(&(key, how))
     }
 
-    /// Returns the segment's file, opening `path` if necessary.
+    /// Opens and caches a segment's file that [`Self::find`] has not found.
     pub(crate) async fn open(
         &self,
         disk: &D,
@@ -87,9 +87,6 @@ impl<D: Disk> Files<D> {
         how: Use,
         path: &Path,
     ) -> Result<Rc<D::File>, DiskError> {
-        if let Some(file) = self.find(key, how) {
-            return Ok(file);
-        }
         let file = Rc::new(disk.open(path, how.mode()).await?);
         self.open
             .borrow_mut()

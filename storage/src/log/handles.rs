@@ -36,10 +36,14 @@ impl<D: Disk> Log<D> {
     /// Opens a segment's file. The caller must hold the gate that prevents the segment from being
     /// replaced or removed.
     pub(super) async fn file(&self, base: Offset, how: Use) -> Result<Rc<D::File>, DiskError> {
-        let storage = &self.shared.storage;
+        let (storage, key) = (&self.shared.storage, self.key(base));
+        // Formatting the path costs much more than the lookup.
+        if let Some(file) = storage.files.find(key, how) {
+            return Ok(file);
+        }
         storage
             .files
-            .open(&storage.disk, self.key(base), how, &self.path(base))
+            .open(&storage.disk, key, how, &self.path(base))
             .await
     }
 
