@@ -2,6 +2,7 @@
 //! Frames that go through the journal need no task.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 
 use futures_lite::future::or;
@@ -51,7 +52,7 @@ impl Partition {
                 continue;
             }
             if self.joins_first() {
-                self.write_to_log(None, self.joined()).await;
+                self.write_to_log(None, pin!(self.joined())).await;
                 continue;
             }
             let Some(turn) = self.turn().await else {
@@ -70,8 +71,14 @@ impl Partition {
                     .own_write(self.log.volatile_bytes()),
             );
             match turn.is_for_one_write {
-                true => self.write_to_log(own_write, self.log.write_next()).await,
-                false => self.write_to_log(own_write, self.log.write_pending()).await,
+                true => {
+                    self.write_to_log(own_write, pin!(self.log.write_next()))
+                        .await
+                }
+                false => {
+                    self.write_to_log(own_write, pin!(self.log.write_pending()))
+                        .await
+                }
             }
         }
         self.writer.is_running.set(false);
@@ -84,12 +91,13 @@ impl Partition {
             .map_or(self.log.accepted_end(), |first| first.plus(1));
         self.linger(end).await;
         let turn = self.turn().await;
-        let writing = self.log.write_delayed(end, clock::timestamp());
+        let writing = pin!(self.log.write_delayed(end, clock::timestamp()));
         self.write_to_log(None, writing).await;
         drop(turn);
     }
 
-    /// Runs a write to the log's own files and settles frames as it progresses.
+    /// Runs a write to the log's own files and settles frames as it progresses. Pin a large
+    /// `writing` first, because this future holds its argument twice.
     pub(super) async fn write_to_log(
         &self,
         own_write: Option<OwnWrite>,
