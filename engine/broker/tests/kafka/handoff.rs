@@ -1,9 +1,15 @@
 //! Tests the handoff of connections to the shard that owns their partitions.
 
-use millrace_kafka::ApiKey;
+use std::ops::Range;
+
+use millrace_engine::config::Cores;
+use millrace_kafka::{ApiKey, FetchRequest, FetchResponse};
+use millrace_model::ErrorCode;
 use millrace_testkit::poll::eventually;
 
-use crate::client::{Kafka, PRODUCE, batch, from, produce_request, produced, records};
+use crate::client::{
+    FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, from, produce_request, produced, records,
+};
 use crate::metrics::metric;
 use crate::rig::Rig;
 
@@ -82,4 +88,68 @@ fn a_place_is_taken_where_a_connection_was_accepted_and_free_when_it_ends() {
     }
     assert!(metric(&rig, "millrace_kafka_connections_moved") > 0);
     assert_eq!(metric(&rig, "millrace_kafka_connections_refused"), 0);
+}
+
+/// Starts eight shards, each of which owns one partition of the topic.
+fn start_wide() -> (Rig, Kafka) {
+    let rig = Rig::start_with(|config| {
+        config.cores = Cores::Count(8.try_into().unwrap());
+        config.shard_pinned = false;
+        config.num_partitions = 8.try_into().unwrap();
+    });
+    let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
+    kafka.topic("t");
+    (rig, kafka)
+}
+
+fn fetch(kafka: &mut Kafka, id: i32, epoch: i32, partitions: Range<i32>) -> FetchResponse {
+    let request = FetchRequest {
+        session_id: id,
+        session_epoch: epoch,
+        max_wait_ms: 0,
+        ..fetch_request("t", partitions.map(|index| (index, 0)))
+    };
+    fetched(kafka.call(FETCH, request))
+}
+
+fn moves(rig: &Rig) -> u64 {
+    metric(rig, "millrace_kafka_connections_moved")
+}
+
+#[test]
+fn a_wide_fetch_returns_to_the_accepting_shard_and_starts_a_new_session() {
+    let (rig, mut kafka) = start_wide();
+    // The accepting shard owns at most one of the two partitions.
+    let session = (0..2).find_map(|index| {
+        let response = fetch(&mut kafka, 0, 0, index..index + 1);
+        (moves(&rig) == 1).then_some(response.session_id)
+    });
+    let session = session.unwrap();
+    assert_eq!(fetch(&mut kafka, session, 1, 0..7).error_code, 0);
+    assert_eq!(moves(&rig), 1);
+
+    let lost = fetch(&mut kafka, session, 2, 0..8);
+    assert_eq!(lost.error_code, ErrorCode::FetchSessionIdNotFound as i16);
+    assert_eq!(moves(&rig), 2);
+
+    let full = fetch(&mut kafka, 0, 0, 0..8);
+    assert_eq!(full.responses[0].partitions.len(), 8);
+    assert_eq!(fetch(&mut kafka, full.session_id, 1, 0..8).error_code, 0);
+    assert_eq!(moves(&rig), 2);
+}
+
+#[test]
+fn a_connection_at_its_limit_of_moves_returns_once() {
+    let (rig, mut kafka) = start_wide();
+    let mut fetch_each_then_all = || {
+        for index in 0..8 {
+            fetch(&mut kafka, 0, -1, index..index + 1);
+        }
+        fetch(&mut kafka, 0, -1, 0..8);
+        moves(&rig)
+    };
+    // There is no return if the fourth move happens to reach the accepting shard.
+    let first = fetch_each_then_all();
+    assert!(matches!(first, 4 | 5), "{first} moves");
+    assert_eq!(fetch_each_then_all(), first);
 }

@@ -243,7 +243,8 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
         millrace_log::debug!(%error, "cannot limit the socket buffers of a Kafka connection");
     }
     metrics.count(Counter::KafkaConnectionsOpened);
-    begin(shard, socket, Handoff::new(listener.index(), permit));
+    let handoff = Handoff::new(listener.index(), shard.id(), permit);
+    begin(shard, socket, handoff);
 }
 
 /// Takes over a connection from another shard.

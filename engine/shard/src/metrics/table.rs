@@ -77,7 +77,7 @@ table! {
         "Connections refused, at a limit or in the handshake." ConnectionsRefused = "connections_refused", Count;
         "Connections of the Kafka protocol accepted." KafkaConnectionsOpened = "kafka_connections_opened", Count;
         "Kafka connections closed at a limit or for an invalid request." KafkaConnectionsRefused = "kafka_connections_refused", Count;
-        "Connections of the Kafka protocol that moved to this shard, which owns what their clients read or write." KafkaConnectionsMoved = "kafka_connections_moved", Count;
+        "Kafka connections that moved to this shard from another one." KafkaConnectionsMoved = "kafka_connections_moved", Count;
         "Milliseconds for which Kafka connections were muted because their clients exceeded a quota." KafkaMutedMillis = "kafka_muted_milliseconds", Count;
         "Milliseconds for which native streams were paused because their clients exceeded a quota." NativeMutedMillis = "native_muted_milliseconds", Count;
         "Bytes that Kafka clients sent." KafkaBytesIn = "kafka_received", Bytes;

@@ -5,6 +5,11 @@
 //! one. So when a request concerns only partitions of one other shard, that shard takes over the
 //! socket and serves the request.
 //!
+//! A consumer may start with one partition and add many more. The consumers of a topic would then
+//! all stay with that partition's owner, which would send all their bytes. So a connection whose
+//! Fetch names partitions of many shards returns to the shard that accepted it. The kernel's hash
+//! of the client's address and port spreads those evenly.
+//!
 //! **Invariant:** a connection moves only when all started requests are answered and their
 //! responses written. Only unprocessed bytes move with it, so the order of requests and responses
 //! is preserved.
@@ -13,7 +18,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::BytesMut;
-use millrace_kafka::{Request, ShareFetchRequest};
+use millrace_kafka::{FetchRequest, Request, ShareFetchRequest};
 use millrace_model::{ShardId, TopicId};
 use millrace_net::{TcpConnection, TcpSocket, TlsLayer};
 use millrace_operations::operations::names::{self, TopicRef};
@@ -27,14 +32,20 @@ use super::login::Login;
 use crate::KafkaShard;
 use crate::share::{self, ConnectionSessions};
 
-/// Maximum moves per connection, so that a client that alternates between shards eventually stays
-/// on one.
+/// After this many moves a connection may only return to the shard that accepted it, so that a
+/// client that alternates between shards eventually stays on one.
 const MOST_MOVES: u8 = 4;
+
+/// The number of owners from which a Fetch is wide: it gains little from being served by one of
+/// them.
+const WIDE_OWNERS: usize = 8;
 
 /// The state that moves with a connection.
 pub(crate) struct Handoff {
     /// The index of the listener that accepted the connection.
     pub(super) listener: usize,
+    /// The shard that accepted the connection.
+    origin: ShardId,
     /// Its slots in the connection limits. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
     /// Bytes read but not yet processed.
@@ -55,9 +66,10 @@ pub(crate) struct Handoff {
 
 impl Handoff {
     /// Creates the state of a newly accepted connection.
-    pub(crate) fn new(listener: usize, permit: ConnectionPermit) -> Self {
+    pub(crate) fn new(listener: usize, origin: ShardId, permit: ConnectionPermit) -> Self {
         Self {
             listener,
+            origin,
             permit: Some(permit),
             unserved: BytesMut::new(),
             is_patient: false,
@@ -76,14 +88,15 @@ impl Handoff {
         }
     }
 
-    pub(super) fn may_move(&self) -> bool {
-        self.moves < MOST_MOVES
+    pub(super) fn may_move(&self, from: ShardId) -> bool {
+        self.moves < MOST_MOVES || from != self.origin
     }
 
     /// Takes the state for a move to another shard.
     pub(super) fn pack(&mut self, unserved: BytesMut, socket: &TcpConnection) -> Self {
         Self {
             listener: self.listener,
+            origin: self.origin,
             permit: self.permit.take(),
             unserved,
             is_patient: self.is_patient,
@@ -103,12 +116,18 @@ pub(crate) struct MovingConnection {
     pub(crate) handoff: Handoff,
 }
 
-/// Returns the other shard that owns all partitions of a request, if the connection may move there.
-/// Fetch sessions and the record of rejected producers are local to this shard, and can prevent a
-/// move.
+/// Returns the other shard that should serve a request, if the connection may move there. Fetch
+/// sessions and the record of rejected producers are local to this shard, and can prevent a move to
+/// an owner. A wide Fetch loses its session instead, and the client starts a new one.
 pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
     let cluster = shard.metadata().cluster();
-    let owner = match request {
+    let target = match request {
+        Request::Fetch(fetch)
+            if shard.id() != handoff.origin && is_wide(shard, &cluster, fetch) =>
+        {
+            Some(handoff.origin)
+        }
+        _ if handoff.moves >= MOST_MOVES => None,
         Request::Produce(produce)
             if !handoff.has_session && shard.service::<KafkaShard>().unplaced().is_empty() =>
         {
@@ -118,15 +137,36 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
             }))
         }
         Request::Fetch(fetch) if fetch::names_all(fetch) => {
-            only(fetch.topics.iter().flat_map(|topic| {
-                let indexes = topic.partitions.iter().map(|data| data.partition);
-                owners(shard, &cluster, &topic.topic, topic.topic_id, indexes)
-            }))
+            only(fetch_owners(shard, &cluster, fetch))
         }
         Request::ShareFetch(fetch) if !handoff.has_session => share_owner(shard, handoff, fetch),
         _ => None,
     };
-    owner.filter(|owner| *owner != shard.id())
+    target.filter(|target| *target != shard.id())
+}
+
+/// Returns whether a Fetch names partitions of at least [`WIDE_OWNERS`] shards.
+fn is_wide(shard: &Shard, cluster: &Cluster, fetch: &FetchRequest) -> bool {
+    let partitions: usize = fetch.topics.iter().map(|it| it.partitions.len()).sum();
+    if partitions.min(usize::from(shard.shards().get())) < WIDE_OWNERS {
+        return false;
+    }
+    let mut seen = BTreeSet::new();
+    fetch_owners(shard, cluster, fetch)
+        .flatten()
+        .any(|owner| seen.insert(owner.0) && seen.len() == WIDE_OWNERS)
+}
+
+/// Returns the owner of each partition that a Fetch names.
+fn fetch_owners<'a>(
+    shard: &'a Shard,
+    cluster: &'a Cluster,
+    fetch: &'a FetchRequest,
+) -> impl Iterator<Item = Option<ShardId>> {
+    fetch.topics.iter().flat_map(move |topic| {
+        let indexes = topic.partitions.iter().map(|data| data.partition);
+        owners(shard, cluster, &topic.topic, topic.topic_id, indexes)
+    })
 }
 
 /// Returns the common owner of a share session's partitions, if the request opens or shrinks it.

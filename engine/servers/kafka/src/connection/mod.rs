@@ -145,7 +145,7 @@ enum StopReason {
     Close,
     /// Close the connection after sending the error response.
     Leave,
-    /// Move to this shard, which owns the request's partitions.
+    /// Move to this shard, which is to serve the request.
     Move(ShardId, Bytes),
 }
 
@@ -393,7 +393,7 @@ impl Connection {
         let may_move = self.shard.shards().get() > 1
             && self.is_between_exchanges()
             && bytes.len() <= self.max_handoff_len()
-            && self.handoff.borrow().may_move();
+            && self.handoff.borrow().may_move(self.shard.id());
         let whole_frame = may_move.then(|| bytes.clone());
         let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
@@ -409,14 +409,14 @@ impl Connection {
             }
         };
         if let Some(frame) = whole_frame
-            && let Some(owner) = home::elsewhere(&self.shard, &self.handoff.borrow(), &request)
+            && let Some(target) = home::elsewhere(&self.shard, &self.handoff.borrow(), &request)
         {
             if let Request::Fetch(fetch) = &request {
                 // The client starts a new session on the other shard.
                 let sessions = self.shard.service::<KafkaShard>().fetch_sessions();
                 sessions.close(fetch.session_id);
             }
-            return ControlFlow::Break(StopReason::Move(owner, frame));
+            return ControlFlow::Break(StopReason::Move(target, frame));
         }
         let client_id = header.client_id.as_deref();
         self.handoff
