@@ -97,7 +97,12 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
     let Response::OffsetFetch(response) = kafka.call(8, request) else {
         panic!("another answer");
     };
-    let partition = &response.groups[0].topics[0].partitions[0];
+    let group = &response.groups[0];
+    // A coordinator that could not write is loaded again, and rejects the whole request meanwhile.
+    if group.error_code != 0 {
+        return Err(ErrorCode::from_i16(group.error_code));
+    }
+    let partition = &group.topics[0].partitions[0];
     match ErrorCode::from_i16(partition.error_code) {
         ErrorCode::None => Ok(partition.committed_offset),
         code => Err(code),
