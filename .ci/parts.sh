@@ -195,7 +195,7 @@ part_simulation() {
     step 'costs at all sizes' env MILLRACE_SWEEP=10000 cargo test --locked --workspace --test simulators sweep::
     step 'build of the simulator' build_simulator
     step 'logs, 3,000 histories' "$simulator" --histories 3000
-    step 'clusters, 100 histories' "$simulator" cluster --histories 100
+    step 'brokers, 50 histories of each load' env MILLRACE_BROKER_HISTORIES=50 cargo test "${optimized_simulator[@]}" broker_simulator::
     step 'damage, every cell' env MILLRACE_DAMAGE_STEP=1 cargo test "${optimized_simulator[@]}" damage::
     step 'damage, 10,000 histories' "$simulator" damage --histories 10000
     step 'mirrors, 10,000 histories' env MILLRACE_MIRROR_HISTORIES=10000 cargo test "${optimized_simulator[@]}" mirror::histories

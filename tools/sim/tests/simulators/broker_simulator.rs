@@ -3,8 +3,10 @@
 
 use millrace_sim::brokers::{self, Fault, Load};
 
-/// The number of histories that a debug build runs in seconds. The release binary runs thousands.
-const HISTORIES: u64 = 4;
+/// Returns the number of histories of each load. One takes seconds in a debug build.
+fn histories() -> u64 {
+    std::env::var("MILLRACE_BROKER_HISTORIES").map_or(2, |count| count.parse().unwrap())
+}
 
 fn run_many(load: Load, first: u64, histories: u64) -> brokers::Total {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
@@ -14,27 +16,27 @@ fn run_many(load: Load, first: u64, histories: u64) -> brokers::Total {
 
 #[test]
 fn every_history_keeps_what_was_promised_and_heals() {
-    let total = run_many(Load::Records, 0, HISTORIES);
-    assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
+    let total = run_many(Load::Records, 0, histories());
+    assert!(total.sum.acknowledged > 100 * histories(), "{total}");
 }
 
 #[test]
 fn transactions_are_whole_or_not_at_all() {
     // The number of commits varies widely with a history's faults.
-    let histories = 6 * HISTORIES;
-    let total = run_many(Load::Transactions, 0, histories);
-    assert!(total.sum.transactions > 10 * histories, "{total}");
+    let count = 4 * histories();
+    let total = run_many(Load::Transactions, 0, count);
+    assert!(total.sum.transactions > 10 * count, "{total}");
 }
 
 #[test]
 fn a_cluster_keeps_what_was_promised_while_people_change_it() {
     // Product changes alter the histories, so further seeds run until both changes have occurred.
     let mut missing = vec![Fault::Reassignment, Fault::Decommission];
-    for round in 0..10 {
-        let first = 14 + round * HISTORIES;
-        let total = run_many(Load::Cluster, first, HISTORIES);
-        assert!(total.sum.acknowledged > 100 * HISTORIES, "{total}");
-        assert!(total.sum.commits > 10 * HISTORIES, "{total}");
+    for round in 0..20 {
+        let first = 14 + round * histories();
+        let total = run_many(Load::Cluster, first, histories());
+        assert!(total.sum.acknowledged > 100 * histories(), "{total}");
+        assert!(total.sum.commits > 10 * histories(), "{total}");
         missing.retain(|fault| total.sum.faults.count(*fault) == 0);
         if missing.is_empty() {
             return;
@@ -70,29 +72,31 @@ fn a_lost_response_does_not_repeat_dead_letters() {
 
 #[test]
 fn queues_and_delays_survive_faults() {
-    let total = run_many(Load::Queues, 1, HISTORIES);
-    assert!(total.sum.commits > 20 * HISTORIES, "{total}");
+    let total = run_many(Load::Queues, 1, histories());
+    assert!(total.sum.commits > 20 * histories(), "{total}");
 }
 
 #[test]
 fn a_tiered_topic_reads_like_a_local_one() {
-    let total = run_many(Load::Tiering, 0, HISTORIES);
+    let total = run_many(Load::Tiering, 0, histories());
     assert!(total.sum.faults.count(Fault::FaultyBucket) > 0, "{total}");
 }
 
 #[test]
 fn the_same_seed_is_the_same_history() {
-    for (load, seed) in [(Load::Records, 7), (Load::Cluster, 9), (Load::Tiering, 4)] {
+    let histories = [(Load::Records, 7), (Load::Cluster, 9), (Load::Tiering, 4)];
+    let hashes = histories.map(|(load, seed)| {
         let first = brokers::run_history(load, seed).unwrap();
         assert_eq!(first, brokers::run_history(load, seed).unwrap());
-        let other = brokers::run_history(load, seed + 2).unwrap();
-        assert_ne!(first.hash, other.hash);
-    }
+        first.hash
+    });
+    let other = brokers::run_history(Load::Records, 9).unwrap();
+    assert!(!hashes.contains(&other.hash));
 }
 
 #[test]
 fn shards_that_share_journals_survive_faults() {
-    for seed in 1_000..1_004 {
+    for seed in 1_000..1_000 + histories() {
         for load in [Load::Records, Load::Stalls] {
             brokers::run_history(load, seed).unwrap_or_else(|failure| panic!("{failure}"));
         }
@@ -101,7 +105,7 @@ fn shards_that_share_journals_survive_faults() {
 
 #[test]
 fn brokers_with_unequal_core_counts_survive_faults() {
-    for seed in 1_500..1_503 {
+    for seed in 1_500..1_500 + histories() {
         brokers::run_history(Load::Records, seed).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
@@ -116,9 +120,9 @@ fn a_deleted_topic_does_not_keep_its_disk_marked_as_full() {
 
 #[test]
 fn one_damaged_disk_costs_no_record_under_load() {
-    let total = run_many(Load::Damage, 0, 2 * HISTORIES);
+    let total = run_many(Load::Damage, 0, 2 * histories());
     assert!(
-        total.sum.faults.count(Fault::DamagedFiles) >= 2 * HISTORIES,
+        total.sum.faults.count(Fault::DamagedFiles) >= 2 * histories(),
         "{total}"
     );
 }

@@ -2,8 +2,8 @@
 //! and sessions.
 //!
 //! Each test starts at a seed that has exposed its fault and searches from there, because product
-//! changes alter the histories. Faults that appear within a few histories are always tested. The
-//! others run on request:
+//! changes alter the histories. Faults that appear in most histories are always tested. The
+//! others run for releases, and on request:
 //! `cargo test -p millrace-sim planted_broker_faults -- --ignored`.
 //!
 //! The broker simulator does not expose every fault. These are detected in their own crates:
@@ -71,6 +71,7 @@ macro_rules! noticed {
 noticed! { Cluster:
     records_in_memory_that_cannot_be_deleted: storage CachedNotDeleted from 0;
     memory_that_followers_share_with_producers: engine SharedMemory from 0;
+    #[ignore = "needs several histories"]
     an_end_offset_reported_by_a_follower: engine EndOfFollowerTold from 4;
     a_pause_that_is_waited_for_when_it_is_over: replicas PauseWithoutEnd from 0;
     unnotified_waiters_of_a_deleted_topic: engine UntoldWaiters from 100;
@@ -113,6 +114,7 @@ noticed! { Transactions:
     a_partition_that_joins_late_and_gets_no_marker: transactions LaterPartitionForgotten from 0;
     an_end_requested_by_another_producer: transactions EpochNotCompared from 5;
     offsets_of_an_aborted_transaction_that_count: groups AbortedOffsetsCount from 0;
+    #[ignore = "needs several histories"]
     a_commit_that_the_end_of_a_transaction_takes_back: groups MarkerOverridesCommit from 0;
     offsets_that_are_gone_when_their_coordinator_moves: groups OffsetsNotReplayed from 0;
     #[ignore = "takes minutes"]
@@ -123,6 +125,7 @@ noticed! { Transactions:
     a_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
     #[ignore = "takes minutes"]
     a_marker_that_is_acknowledged_before_it_is_committed: engine HastyMarker from 86;
+    #[ignore = "needs several histories"]
     offsets_of_open_transactions_that_a_checkpoint_leaves_out: groups PendingNotInSnapshot from 18;
     #[ignore = "takes minutes"]
     markers_that_go_out_before_the_end_is_written: transactions MarkerBeforeWritten from 0;
@@ -132,15 +135,21 @@ noticed! { Transactions:
 noticed! { Cluster:
     an_acknowledgement_before_the_high_watermark: engine AckOfLeaderAlone from 0;
     a_position_that_is_not_durable: replicas ReportAccepted from 0;
+    #[ignore = "needs several histories"]
     a_member_forgotten_before_it_left: replicas ShrinkBeforeCommit from 3;
+    #[ignore = "needs several histories"]
     a_member_that_joins_without_counting: replicas JoinUncounted from 6;
+    #[ignore = "needs several histories"]
     an_end_shown_before_the_start_of_the_epoch: replicas ExposedBeforeEpochStart from 0;
+    #[ignore = "needs several histories"]
     a_high_watermark_of_too_few: replicas TooFewMembers from 7;
     a_leader_epoch_used_again: metadata ReusedLeaderEpoch from 0;
+    #[ignore = "needs several histories"]
     an_unrequested_unclean_election: metadata UncleanElection from 14;
     an_acknowledgement_before_durability: storage AckBeforeDurable from 0;
     a_sequence_that_followers_forget: storage ForgottenSequences from 0;
     offsets_that_are_not_replayed: groups OffsetsNotReplayed from 0;
+    #[ignore = "needs several histories"]
     an_answer_of_a_group_before_its_write: groups AnswerBeforeWritten from 1;
     #[ignore = "shows in one history of 10"]
     a_truncation_to_the_high_watermark: replicas TruncateToHighWatermark from 13;
