@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import launcher
 from launcher import free_port
 
-from . import control_groups, install, nats, proc, wire
+from . import control_groups, install, kafka_cluster, nats, proc, wire
 from .millrace_cluster import MillraceCluster
 
 READY_SECONDS = 60
@@ -84,6 +84,16 @@ class Broker:
 
     def stop(self):
         self.server.stop(STOP_SECONDS)
+
+    def empty_caches(self) -> None:
+        """Evicts the data files from the page cache. Millrace restarts to lose its own caches, while Kafka keeps its compiled code."""
+        if isinstance(self.server, launcher.Broker):
+            self.stop()
+            self.start()
+        os.sync()
+        for path in (self.directory / "data").rglob("*"):
+            with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _server(command, directory):
@@ -192,11 +202,13 @@ def running(config, options, load):
     parent = pathlib.Path(options.dir)
     parent.mkdir(parents=True, exist_ok=True)
     directory = pathlib.Path(tempfile.mkdtemp(prefix=f"{config}.", dir=parent))
-    broker: Broker | MillraceCluster | None = None
+    broker: Broker | MillraceCluster | kafka_cluster.RunningKafkaCluster | None = None
     failed = True
     limits = contextlib.ExitStack()
     try:
-        if load.is_replicated:
+        if load.is_replicated and config == "kafka":
+            broker = kafka_cluster.RunningKafkaCluster(directory)
+        elif load.is_replicated:
             binary = options.earlier_binary if config == "earlier" else options.binary
             broker = MillraceCluster(config, directory, options.binary.with_name("millctl"), binary)
         else:

@@ -20,6 +20,9 @@ LONG_QUEUE = ["-X", "queued.max.messages.kbytes=1048576", "-X", "queued.min.mess
 # A client that takes longer than this hangs.
 CLIENT_SECONDS = 600
 
+# At a fixed rate, this error of millrace-bench means that the broker is saturated, not that the run failed.
+OVERLOAD_ERROR = "producers were still waiting for the broker when the run ended"
+
 
 class ClientFailed(Exception):
     """A client ended with an error, or printed something else than it should."""
@@ -131,8 +134,10 @@ def bench(binary, mode, broker, target, *options):
         report = json.loads(done.stdout)
     except ValueError:
         raise ClientFailed(f"millrace-bench {mode}: {done.stderr.strip()[-2000:]}") from None
-    if report["errors"]:
+    if set(report["errors"]) - ({OVERLOAD_ERROR} if report["target_rate"] and not report["ramp"] else set()):
         raise ClientFailed(f"millrace-bench {mode}: {report['errors']}")
+    if report["lost"]["missing"] or report["lost"]["broken_at"] is not None:
+        raise ClientFailed(f"millrace-bench {mode} lost records or a broker: {report['lost']}")
     return report
 
 

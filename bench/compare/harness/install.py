@@ -1,5 +1,6 @@
 """What the comparison needs and Millrace does not: Kafka's jars, and the small programs beside this."""
 
+import functools
 import os
 import pathlib
 import shutil
@@ -72,6 +73,13 @@ def nats_server() -> pathlib.Path:
 def nats() -> pathlib.Path:
     """Its command line, which has a load generator."""
     return _of_nats("nats")
+
+
+@functools.cache
+def queue_load() -> pathlib.Path:
+    """Builds the program that runs franz-go share consumers."""
+    _run("go", "build", "-o", PLACE / "queue-load", ".", cwd=HERE / "queue-load")
+    return PLACE / "queue-load"
 
 
 def rdkafka_performance():

@@ -1,5 +1,8 @@
 """Three nodes of Apache Kafka, each broker and controller, any of which may be killed and started again."""
 
+import pathlib
+import time
+
 import launcher
 
 from . import brokers, install, wire
@@ -80,3 +83,24 @@ class KafkaCluster:
             return wire.answers(self.address(node)) and all(each and len(each[1]) == len(NODES) for each in found)
         except OSError:
             return False
+
+
+class RunningKafkaCluster:
+    """A started `KafkaCluster` with the attributes that loads use."""
+
+    config = "kafka"
+
+    def __init__(self, directory: pathlib.Path) -> None:
+        cluster = KafkaCluster(directory, [launcher.free_port() for _ in range(2 * len(NODES))])
+        self.stop = cluster.close
+        began = time.monotonic()
+        try:
+            for node in NODES:
+                cluster.start(node)
+            cluster.healthy()
+        except BaseException:
+            self.stop()
+            raise
+        self.start_ms = (time.monotonic() - began) * 1000
+        self.kafka, self.address = cluster.bootstrap(), cluster.address(NODES[0])
+        self.pids = [child.pid for child in cluster.children.values()]

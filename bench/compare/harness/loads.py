@@ -6,13 +6,17 @@ warmed up by a short run of the same kind, so that a JVM has compiled what it wi
 
 import contextlib
 import dataclasses
+import itertools
+import math
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
-from . import clients, install, memory, nats, proc
+import launcher
+
+from . import clients, install, memory, nats, proc, topics, wire
 
 KAFKA, FLUSH, MILLRACE = "kafka", "kafka-flush", "millrace"
 NATS, NATS_DURABLE = "nats", "nats-durable"
@@ -51,7 +55,21 @@ CONTAINER, ASKED = 2 << 30, 0.9
 # Millrace takes free memory slowly. It is given so many seconds for that.
 GROWING_SECONDS = 90
 
+# The fraction of the target rate that counts as reached, as in millrace-bench.
+REACHED_FRACTION = 0.95
+
+# The records of a backlog, as a multiple of `Sizes.records`.
+BACKLOG_FACTOR = 4
+
+# A backlog was not cold if the broker read less than this fraction of it from the device.
+COLD_FRACTION = 0.9
+
+# The exceptions with which a run can fail.
+FAILURES = (clients.ClientFailed, RuntimeError, OSError, launcher.Violation, wire.Refused, subprocess.SubprocessError)
+
 Figures = dict[str, Any]
+
+_topic_numbers = itertools.count()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -65,6 +83,9 @@ class Sizes:
     fill: str
     singles: int
     rounds: int
+    turns: int = SINGLES_TURNS
+    # Whether the broker has already run this load, so that it is warmed up and has the topics.
+    is_repeat: bool = False
 
 
 FULL = Sizes(records=1_000_000, warm_records=300_000, seconds="10s", warm_seconds="10s", fill="1GiB", singles=5_000, rounds=3)
@@ -75,6 +96,20 @@ QUICK = Sizes(records=50_000, warm_records=10_000, seconds="2s", warm_seconds="1
 def for_jvm(sizes: Sizes) -> Sizes:
     """A short run warms a JVM up for as long as a full one does."""
     return dataclasses.replace(sizes, warm_seconds=FULL.warm_seconds) if sizes == SHORT else sizes
+
+
+def _new_topic(broker: Any, partitions: int, settings: Sequence[tuple[str, str]] = ()) -> str:
+    """Creates a topic that no earlier run has used, and returns its name."""
+    name = f"topic-{next(_topic_numbers)}"
+    broker.create_topic(name, partitions, settings)
+    return name
+
+
+def _shared_topic(broker: Any, name: str, partitions: int, replicas: int = 1, settings: Sequence[tuple[str, str]] = ()) -> tuple[str, str]:
+    """Creates a topic unless an earlier run has, and returns the option of millrace-bench that selects it."""
+    wire.create_topic(broker.address, name, partitions, replicas, settings=settings)
+    launcher.wait_until(lambda: wire.first_partition(broker.address, name), f"topic {name} has no leader", 60)
+    return "--topic", name
 
 
 @contextlib.contextmanager
@@ -159,6 +194,9 @@ def _of_bench(report):
         "cpu_s_per_gb": report["broker_cpu_seconds_per_gb"],
         "resident_mib": usage["broker"]["resident_bytes"] / (1 << 20),
         "peak_resident_mib": usage["broker"]["peak_resident_bytes"] / (1 << 20),
+        "is_saturated": report["records_per_second"] < REACHED_FRACTION * (report["target_rate"] or 0)
+        or clients.OVERLOAD_ERROR in report["errors"]
+        or any(report["lost"][kind] for kind in ("unanswered", "unsent", "undelivered")),
     }
     for kind, latency in (("ack", report["ack_latency"]), ("e2e", report["end_to_end_latency"])):
         for name in ("p50", "p90", "p99", "p99_9", "max") if latency else ():
@@ -330,14 +368,18 @@ def _spread(partitions, warm_up=None, replicas=1):
     return spread
 
 
-def _keyed(partitions: int, producers: int, rate: int, linger: str, *more: object, is_new: bool = False) -> Callable[..., Figures]:
+def _keyed(
+    partitions: int, producers: int, rate: int, linger: str, *, replicas: int = 1, is_caching: bool = False, is_new: bool = False
+) -> Callable[..., Figures]:
     def keyed(broker: Any, options: Any, sizes: Sizes) -> Figures:
         """Records with random keys from idempotent producers, read by one group of two."""
         is_kafka = broker.config in (KAFKA, FLUSH)
-        warm_up = "0s" if is_new else JVM_SPREAD_WARM_UP if is_kafka and not options.quick else "5s"
-        shape = ("--keys", "uniform", "--partitions", partitions, "--producers", producers, "--consumers", 2)
+        first_warm_up = JVM_SPREAD_WARM_UP if is_kafka else "5s"
+        warm_up = "0s" if is_new else sizes.warm_seconds if options.quick or sizes.is_repeat else first_warm_up
+        topic = _shared_topic(broker, f"keyed-{partitions}", partitions, replicas, [("write.caching", "true")] if is_caching else [])
+        shape = ("--keys", "uniform", *topic, "--producers", producers, "--consumers", 2)
         times = ("--linger", linger, "--duration", sizes.seconds, "--warm-up", warm_up)
-        report = _bench(broker, options, "e2e", *shape, *times, *more, "--rate", rate, "--record-size", SIZE)
+        report = _bench(broker, options, "e2e", *shape, *times, "--rate", rate, "--record-size", SIZE)
         return _of_bench(report) | {"report": report}
 
     return keyed
@@ -346,10 +388,62 @@ def _keyed(partitions: int, producers: int, rate: int, linger: str, *more: objec
 def keyed_highest(broker: Any, options: Any, sizes: Sizes) -> Figures:
     """The highest rate of keyed records with a p99 under 50 ms."""
     shape = ("--keys", "uniform", "--partitions", 100, "--producers", 10, "--consumers", 2, "--linger", "5ms", "--record-size", SIZE)
-    if broker.config == KAFKA and not options.quick:
+    if broker.config == KAFKA and not options.quick and not sizes.is_repeat:
         _bench(broker, options, "e2e", *shape, "--rate", 20_000, "--duration", JVM_SPREAD_WARM_UP)
-    report = _bench(broker, options, "e2e", *shape, "--ramp", "p99=50ms", "--rate", 40_000, "--duration", sizes.seconds)
+    bound, rate = ("p99=1s", 2_000) if options.quick else ("p99=50ms", 40_000)
+    report = _bench(broker, options, "e2e", *shape, "--ramp", bound, "--rate", rate, "--duration", sizes.seconds, "--warm-up", "500ms")
+    if report["ramp"]["highest"] is None:
+        raise clients.ClientFailed(f"no rate met {bound}")
     return _of_bench(report) | {"highest_records_s": report["ramp"]["highest"]}
+
+
+def backlog(broker: Any, options: Any, sizes: Sizes) -> Figures:
+    """A consumer reads 1,000 partitions from the start, with cold caches."""
+    topic, records = _shared_topic(broker, "backlog", 1000), BACKLOG_FACTOR * sizes.records
+    if not sizes.is_repeat:
+        _fill(broker, options, topic, records)
+        for _ in range(2 if broker.config == KAFKA and not options.quick else 0):
+            _bench(broker, options, "consume", *topic)
+    broker.empty_caches()
+    before = proc.device_read_bytes(broker.pid)
+    report = _bench(broker, options, "consume", *topic)
+    if report["records"] < records:
+        raise clients.ClientFailed(f"only {report['records']} of {records} records were consumed")
+    amplification = (proc.device_read_bytes(broker.pid) - before) / report["bytes"]
+    if amplification < COLD_FRACTION:
+        raise RuntimeError(f"the caches were not cold: {amplification:.2f} device bytes per delivered byte")
+    return _of_bench(report) | {"read_amplification": amplification}
+
+
+def _fill(broker: Any, options: Any, topic: tuple[str, str], records: int) -> None:
+    _bench(broker, options, "produce", *topic, "--keys", "uniform", "--linger", "5ms", "--batch-bytes", "16KiB", "--warm-up", 0, "--count", records)
+
+
+def _queue(consumers: int, work: str, factor: int) -> Callable[..., Figures]:
+    def queue(broker: Any, options: Any, sizes: Sizes) -> Figures:
+        """A new share group of franz-go consumers drains six partitions, which hold `factor` times `sizes.records`."""
+        topic, records = _shared_topic(broker, "queue", 6), factor * sizes.records
+        flags = {"broker": broker.kafka, "records": records, "consumers": consumers, "work": work, "longest": "8s"}
+        command = [install.queue_load(), *(f"-{name}={value}" for name, value in flags.items())]
+        if not sizes.is_repeat:
+            _fill(broker, options, topic, records)
+            if broker.config == KAFKA and not options.quick:
+                clients.run(command)
+        figures: Figures = {}
+        with metered(broker, figures):
+            rate, confirmed = map(float, clients.run(command).split())
+        if not 0 < rate < math.inf:
+            raise clients.ClientFailed("no records were confirmed in the timed part of the run")
+        return figures | {"records_s": rate, "cpu_us_per_record": figures["broker_cpu_s"] * 1e6 / confirmed}
+
+    return queue
+
+
+def many_topics(broker: Any, options: Any, _sizes: Sizes) -> Figures:
+    """Creates 10,000 topics in batches of 500."""
+    broker.create_topic("ready", 1)
+    created, listed = topics.create_all(broker.address, topics.batches(100 if options.quick else 10_000, 500), 1, 1)
+    return {"created_s": created[-1], "listed_s": listed}
 
 
 def consume(broker, options, sizes):
@@ -472,12 +566,13 @@ def read_back(broker: Any, options: Any, sizes: Sizes) -> Figures:
     program = install.rdkafka_performance()
     found: Figures = {}
     # Buffers are up to twice as long as what was written from them.
-    _let_grow(broker, options, sizes, 2 * sizes.records * SIZE / (1 << 20))
-    broker.create_topic("bulk", 4)
+    if not sizes.is_repeat:
+        _let_grow(broker, options, sizes, 2 * sizes.records * SIZE / (1 << 20))
+    topic = _new_topic(broker, 4)
     for name, run, more in (("produce", clients.rdkafka_produce, ()), ("consume", clients.rdkafka_consume, (4,))):
         figures: Figures = {}
         with metered(broker, figures):
-            figures.update(run(program, broker, "bulk", sizes.records, SIZE, *more))
+            figures.update(run(program, broker, topic, sizes.records, SIZE, *more))
         found |= {f"{name}_mb_s": figures["mb_s"], f"{name}_cpu_s_per_gb": figures["cpu_s_per_gb"], "resident_mib": figures["resident_mib"]}
     return found
 
@@ -498,9 +593,8 @@ def _singles(is_caching: bool) -> Callable[..., Figures]:
     def in_turns(broker: Any, mode: str, turns: int, records: int, *rate: int) -> Figures:
         """Quantiles of all turns together, of the broker and of threads that only wake each other."""
         times: dict[str, list[float]] = {mode: [], f"bare_{mode}": []}
-        for turn in range(turns):
-            topic = f"{mode}-{turn}"
-            broker.create_topic(topic, 1, [("write.caching", "true")] if is_caching else [])
+        for _ in range(turns):
+            topic = _new_topic(broker, 1, [("write.caching", "true")] if is_caching else [])
             times[mode] += clients.rdkafka_latency(install.rdkafka_latency(), mode, broker, topic, records, SIZE, *rate)
             if broker.config == MILLRACE:
                 file = None if is_caching else broker.directory / f"bare-{topic}"
@@ -510,8 +604,8 @@ def _singles(is_caching: bool) -> Callable[..., Figures]:
 
     def singles(broker: Any, options: Any, sizes: Sizes) -> Figures:
         """librdkafka with single records."""
-        turns = 1 if options.quick else SINGLES_TURNS
-        if broker.config == KAFKA:  # it has to compile what it runs
+        turns = 1 if options.quick else sizes.turns
+        if broker.config == KAFKA and not sizes.is_repeat:  # it has to compile what it runs
             broker.create_topic("warm", 1)
             clients.rdkafka_latency(install.rdkafka_latency(), "e2e", broker, "warm", 4 * sizes.singles, SIZE, 2000)
         found: Figures = {}
@@ -598,11 +692,11 @@ LOADS = {
     "keyed-100": Load(_keyed(100, 10, 5000, "1ms"), (KAFKA, FLUSH, *OURS)),
     "keyed-fast": Load(_keyed(100, 10, 20_000, "5ms"), (KAFKA, FLUSH, *OURS)),
     "keyed-1000": Load(_keyed(1000, 10, 5000, "1ms"), (KAFKA, FLUSH, *OURS)),
-    "keyed-caching": Load(_keyed(100, 10, 5000, "1ms", "--write-caching"), OURS),
+    "keyed-caching": Load(_keyed(100, 10, 5000, "1ms", is_caching=True), OURS),
     "keyed-highest": Load(keyed_highest),
     "keyed-new": Load(_keyed(1000, 10, 5000, "1ms", is_new=True), OURS, writes=VOLUME_WRITES),
     "keyed-alone": Load(_keyed(100, 10, 2000, "1ms"), (MILLRACE,)),
-    "keyed-replicated": Load(_keyed(100, 10, 2000, "1ms", "--replicas", 3), OURS, is_replicated=True),
+    "keyed-replicated": Load(_keyed(100, 10, 2000, "1ms", replicas=3), is_replicated=True),
     "volume-1": Load(_spread(1), writes=VOLUME_WRITES),
     "volume-100": Load(_spread(100, "4s"), writes=VOLUME_WRITES),
     "volume-1000": Load(_spread(1000, VOLUME_WARM_UP), writes=VOLUME_WRITES),
@@ -627,6 +721,10 @@ LOADS = {
     "transactions": Load(transactions, (MILLRACE,)),
     "commits": Load(commits),
     "quic": Load(quic, (MILLRACE,)),
+    "backlog": Load(backlog),
+    "queue": Load(_queue(8, "0ms", 2)),
+    "queue-work": Load(_queue(300, "5ms", 4)),
+    "topics": Load(many_topics),
 }
 
 # Those whose clients are compiled here.

@@ -15,3 +15,5 @@ class MillraceCluster(launcher.LocalCluster):
         self.config, self.start_ms = config, (time.monotonic() - began) * 1000
         self.kafka, self.quic = self.brokers[0]["kafka"], self.brokers[0]["quic"]
         self.pids = [broker["pid"] for broker in self.brokers]
+        host, port = self.kafka.rsplit(":", 1)
+        self.address = host, int(port)

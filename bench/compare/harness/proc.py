@@ -25,6 +25,12 @@ def memory(pid):
     return found["VmRSS"], found["VmHWM"]
 
 
+def device_read_bytes(pid: int) -> int:
+    """Returns the bytes that a process has read from storage devices."""
+    counters = dict(line.split(": ") for line in pathlib.Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(counters["read_bytes"])
+
+
 def machine_cpu_seconds():
     """Busy time of all CPUs since the machine started, and time stolen by its host."""
     fields = pathlib.Path("/proc/stat").read_text().splitlines()[0].split()[1:]

@@ -79,6 +79,10 @@ TITLES = {
     "quic": "As above, 4 producers: Millrace over native QUIC, in Kafka's place Millrace over its Kafka listener",
     "transactions": "librdkafka, 1 producer: with a commit every 100 ms, in Kafka's place the same without transactions",
     "commits": "librdkafka: transactions of one record of 1 KiB, one after the other",
+    "backlog": "One consumer reads a backlog on 1,000 partitions with cold caches",
+    "queue": "A share group of 8 franz-go consumers drains 6 partitions",
+    "queue-work": "The same with 300 consumers that work for 5 ms on each record",
+    "topics": "10,000 topics are created in batches of 500",
     "rdkafka": "librdkafka: rdkafka_performance in bulk, then single records of 1 KiB, acks=all",
 }
 
@@ -224,6 +228,13 @@ ROWS = [
     Row("1,000 a second, end to end p50", "rdkafka", "e2e_p50_us", "us", peer="320"),
     Row("1,000 a second, end to end p99", "rdkafka", "e2e_p99_us", "us", peer="570"),
     Row("resident after all", "rdkafka", "resident_mib", "MiB", peer="34"),
+    Row("throughput", "backlog", "mb_s", "MB/s", (LEAST, 1)),
+    Row("broker CPU", "backlog", "cpu_s_per_gb", "CPU-s/GB"),
+    Row("device bytes per delivered byte", "backlog", "read_amplification", "", (UP_TO, 1.3)),
+    *(Row("confirmed records", load, "records_s", "a second") for load in ("queue", "queue-work")),
+    Row("broker CPU per record", "queue", "cpu_us_per_record", "us"),
+    Row("created", "topics", "created_s", "s"),
+    Row("listed", "topics", "listed_s", "s"),
 ]
 
 

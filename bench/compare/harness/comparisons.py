@@ -1,0 +1,137 @@
+"""The published comparisons, and the procedure that measures one of them.
+
+The brokers of a comparison start once and run their load once as a warm-up. They then run it in turns while the others are idle.
+A JVM is therefore warmed up once instead of five times, and keeps its compiled code.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import os
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from . import brokers, loads, proc
+from .loads import FLUSH, KAFKA, MILLRACE
+
+ROUNDS = 5
+
+# The brokers are idle when they use less than this fraction of a core during one interval.
+IDLE_CORES, IDLE_INTERVAL_SECONDS, IDLE_TIMEOUT_SECONDS = 0.15, 0.2, 5
+
+SIZES = dataclasses.replace(loads.SHORT, seconds="4s", singles=6_000, turns=1)
+QUICK_SIZES = dataclasses.replace(loads.QUICK, seconds="1s", warm_seconds="300ms", singles=200)
+JVM_WARM_UP = "20s"
+
+# The `load` and `config` of a run, and either its `error` or its `figures` and `steal` fraction.
+Run = dict[str, Any]
+
+
+class Series(NamedTuple):
+    """A load on one broker configuration."""
+
+    load: str
+    config: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Comparison:
+    """Series that are measured in turns."""
+
+    series: list[Series]
+    sizes: loads.Sizes = SIZES
+    # The number of Kafka's warm-up runs. With 0, every run has a new broker, and Millrace is not warmed up either.
+    warm_ups: int = 1
+    # A shorter load that replaces the measured one in the warm-up.
+    warm_up_load: str | None = None
+
+
+def _series(load: str, *more: str) -> list[Series]:
+    return [Series(load, config) for config in (MILLRACE, KAFKA, *more)]
+
+
+COMPARISONS = {
+    "keyed-6": Comparison(_series("keyed-6", FLUSH)),
+    "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", FLUSH)]),
+    "keyed-fast": Comparison(_series("keyed-fast", FLUSH)),
+    "keyed-1000": Comparison(_series("keyed-1000", FLUSH)),
+    # Three JVMs share the cores while they compile.
+    "keyed-replicated": Comparison(_series("keyed-replicated"), warm_ups=3),
+    "keyed-highest": Comparison(_series("keyed-highest"), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
+    "backlog": Comparison(_series("backlog")),
+    "produce-4": Comparison(_series("produce-4"), dataclasses.replace(SIZES, seconds="3s")),
+    "single": Comparison(_series("single"), dataclasses.replace(SIZES, seconds="3s")),
+    "read-back": Comparison(_series("read-back")),
+    "singles": Comparison([Series("caching", MILLRACE), *_series("singles")]),
+    "commits": Comparison(_series("commits"), dataclasses.replace(SIZES, singles=400), warm_ups=5),
+    "queue": Comparison(_series("queue")),
+    "queue-work": Comparison(_series("queue-work")),
+    "topics": Comparison(_series("topics"), warm_ups=0),
+}
+
+
+def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
+    """Returns the runs of all series. A failed run is recorded, but a failed start or warm-up raises one of `loads.FAILURES`."""
+    sizes = QUICK_SIZES if options.quick else comparison.sizes
+    runs = []
+    with contextlib.ExitStack() as stack:
+        warm = {}
+        for series in comparison.series if comparison.warm_ups else ():
+            warm[series] = stack.enter_context(_running(series, options))
+            _warm_up(warm[series], series, comparison, options)
+        for number in range(1 if options.quick else ROUNDS):
+            for series in reversed(comparison.series) if number % 2 else comparison.series:
+                with contextlib.nullcontext(warm[series]) if warm else _running(series, options) as broker:
+                    _wait_until_idle([pid for each in warm.values() or [broker] for pid in each.pids])
+                    runs.append(_run(broker, series, dataclasses.replace(sizes, is_repeat=bool(warm)), options))
+    return runs
+
+
+@contextlib.contextmanager
+def _running(series: Series, options: argparse.Namespace) -> Iterator[Any]:
+    with brokers.running(series.config, options, loads.LOADS[series.load]) as broker:
+        yield broker
+        # The data is discarded, so Kafka need not flush and close each of its logs.
+        if series.config != MILLRACE and isinstance(broker, brokers.Broker):
+            broker.server.signal(signal.SIGKILL)
+
+
+def _warm_up(broker: Any, series: Series, comparison: Comparison, options: argparse.Namespace) -> None:
+    run = loads.LOADS[comparison.warm_up_load or series.load].run
+    if options.quick:
+        run(broker, options, QUICK_SIZES)
+    elif series.config == MILLRACE:
+        run(broker, options, dataclasses.replace(comparison.sizes, seconds="1s"))
+    else:
+        for _ in range(comparison.warm_ups):
+            run(broker, options, dataclasses.replace(comparison.sizes, seconds="1s", warm_seconds=JVM_WARM_UP))
+
+
+def _wait_until_idle(pids: list[int]) -> None:
+    """Keeps the write-back and background work of one run out of the next."""
+    os.sync()
+    deadline = time.monotonic() + IDLE_TIMEOUT_SECONDS
+    # A broker that has exited fails its own next run.
+    with contextlib.suppress(OSError):
+        while time.monotonic() < deadline:
+            before = sum(map(proc.cpu_seconds, pids))
+            time.sleep(IDLE_INTERVAL_SECONDS)
+            if sum(map(proc.cpu_seconds, pids)) - before < IDLE_CORES * IDLE_INTERVAL_SECONDS:
+                return
+
+
+def _run(broker: Any, series: Series, sizes: loads.Sizes, options: argparse.Namespace) -> Run:
+    began, (_, stolen) = time.monotonic(), proc.machine_cpu_seconds()
+    try:
+        figures = loads.LOADS[series.load].run(broker, options, sizes)
+    except loads.FAILURES as error:
+        print(f"  {series.load}, {series.config}: FAILED: {error}", file=sys.stderr)
+        return series._asdict() | {"error": str(error)}
+    seconds = time.monotonic() - began
+    steal = (proc.machine_cpu_seconds()[1] - stolen) / seconds / (os.cpu_count() or 1)
+    print(f"  {series.load}, {series.config}: {seconds:.0f} s, {steal:.1%} steal time", file=sys.stderr)
+    figures.pop("report", None)
+    return series._asdict() | {"figures": figures, "steal": steal}
