@@ -42,7 +42,7 @@ struct Buffer<B> {
     read: Cell<(Offset, usize)>,
 }
 
-impl<B> Buffer<B> {
+impl<B: AsRef<[u8]>> Buffer<B> {
     const fn is_empty(&self) -> bool {
         self.len == self.header_at + FRAME_HEADER_LEN
     }
