@@ -24,6 +24,10 @@ const MAX_SHARES: u32 = 16;
 /// With this many writes queued, the journal is the bottleneck, and logs write directly.
 const MAX_QUEUED: usize = 16;
 
+/// Pieces up to this capacity are reused, and at most this many.
+const SPARE_PIECE_LEN: usize = 16 << 10;
+const MAX_SPARE_PIECES: usize = 64;
+
 /// The state of a journal that its shards share.
 pub(super) struct WriteQueue {
     shape: Shape,
@@ -40,7 +44,9 @@ pub(super) struct WriteQueue {
     closed: VecDeque<QueuedWrite>,
     open: Option<QueuedWrite>,
     /// The emptied list of pieces of the last completed write.
-    spare: Vec<Box<[u8]>>,
+    spare: Vec<Vec<u8>>,
+    /// Small pieces of completed writes, which shards get in exchange for new ones.
+    spare_pieces: Vec<Vec<u8>>,
 }
 
 /// A write with its place in the file.
@@ -54,7 +60,7 @@ pub(super) struct QueuedWrite {
     /// The length in bytes of the header and the runs.
     pub(super) len: usize,
     /// The bytes of the runs, as the shards have submitted them.
-    pub(super) pieces: Vec<Box<[u8]>>,
+    pub(super) pieces: Vec<Vec<u8>>,
     pub(super) runs: Vec<HeldRun>,
 }
 
@@ -79,6 +85,7 @@ impl WriteQueue {
             closed: VecDeque::new(),
             open: None,
             spare: Vec::new(),
+            spare_pieces: Vec::new(),
         }
     }
 
@@ -108,6 +115,13 @@ impl WriteQueue {
         self.open.as_mut().filter(|write| len <= write.room())
     }
 
+    /// Adds `piece` to the write that accepts runs, and leaves another buffer in its place.
+    pub(super) fn add_piece(&mut self, piece: &mut Vec<u8>) {
+        let spare = self.spare_pieces.pop().unwrap_or_default();
+        let write = self.open.as_mut().expect("the piece has its place");
+        write.pieces.push(std::mem::replace(piece, spare));
+    }
+
     /// Whether [`WriteQueue::with_room`] is certain to return [`NoRoom::Full`].
     pub(super) fn is_full(&mut self, blocks: u32) -> bool {
         self.open.is_none() && self.place(blocks) == Err(NoRoom::Full)
@@ -127,9 +141,11 @@ impl WriteQueue {
     }
 
     /// Records that the first write is durable.
-    pub(super) fn complete(&mut self, write: QueuedWrite) {
+    pub(super) fn complete(&mut self, mut write: QueuedWrite) {
         self.closed.pop_front();
         self.held.add(write.serial, write.block, write.runs);
+        self.spare_pieces.append(&mut write.pieces);
+        self.spare_pieces.truncate(MAX_SPARE_PIECES);
         self.spare = write.pieces;
     }
 
@@ -205,6 +221,12 @@ impl WriteQueue {
 }
 
 impl QueuedWrite {
+    /// Frees the pieces that will not be reused, which need not happen under the queue's lock.
+    pub(super) fn free_pieces(&mut self) {
+        self.pieces.retain(|it| it.capacity() <= SPARE_PIECE_LEN);
+        self.pieces.truncate(MAX_SPARE_PIECES);
+    }
+
     /// Returns the number of bytes that can still be added.
     pub(super) const fn room(&self) -> usize {
         (self.blocks as usize * BLOCK_LEN).saturating_sub(self.len)

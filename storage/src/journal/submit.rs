@@ -112,18 +112,18 @@ impl<D: Disk> Journal<D> {
 
     /// Places the staged runs, unless another shard has taken the room meanwhile.
     fn submit_staged(&self, disk: &D) {
-        let staged = self.staged.borrow();
-        let piece = Box::<[u8]>::from(&staged.bytes[..]);
-        let placement = self.core.queue().open_with(piece.len()).map(|write| {
-            write.pieces.push(piece);
-            staged.place(write)
-        });
-        if let Some(placement) = placement {
-            let page = disk.copy(&staged.bytes);
-            drop(staged);
-            let count = self.commit_staged(placement);
-            self.show(count, disk, &page, placement.start);
-        }
+        let page = disk.copy(&self.staged.borrow().bytes);
+        let placement = {
+            let (mut staged, mut queue) = (self.staged.borrow_mut(), self.core.queue());
+            let Some(write) = queue.open_with(staged.bytes.len()) else {
+                return;
+            };
+            let placement = staged.place(write);
+            queue.add_piece(&mut staged.bytes);
+            placement
+        };
+        let count = self.commit_staged(placement);
+        self.show(count, disk, &page, placement.start);
     }
 
     /// Copies the runs of the first waiting logs while they fit in `room` bytes. Returns whether

@@ -110,7 +110,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Starts a write that ends with this shard's staged runs, if nothing else is queued. Readers
-    /// can share its page, which saves two copies.
+    /// can share its page, which saves a copy.
     fn own_write(&self) -> Option<(QueuedWrite, Placement)> {
         let least = self.first_waiting()?;
         let room = {
@@ -138,11 +138,12 @@ impl<D: Disk> Journal<D> {
         let (bytes, padding) = buffer.as_mut()[..padded_len].split_at_mut(write.len);
         padding.fill(0);
         let mut at = HEADER_LEN;
-        for piece in write.pieces.drain(..) {
-            bytes[at..at + piece.len()].copy_from_slice(&piece);
+        for piece in &write.pieces {
+            bytes[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();
         }
         bytes[at..].copy_from_slice(own);
+        write.free_pieces();
         let origin = position(write.block);
         let starts = write.runs.iter().map(|(run, _)| run.frames.start);
         let run_at = starts.map(|start| (start - origin) as usize - HEADER_LEN);
