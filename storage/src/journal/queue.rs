@@ -110,9 +110,23 @@ impl WriteQueue {
         Ok(self.open.as_mut().expect("the loop has opened a write"))
     }
 
-    /// Returns the write that accepts runs, if it has room for `len` more bytes.
+    /// Returns the room that [`WriteQueue::with_room`] would offer. Leaves no write without runs
+    /// open, because the writer could start it.
+    pub(super) fn room(&mut self, blocks: u32) -> Result<usize, NoRoom> {
+        let room = self.with_room(blocks)?.room();
+        if let Some(empty) = self.open.take_if(|write| write.runs.is_empty()) {
+            self.spare = empty.pieces;
+        }
+        Ok(room)
+    }
+
+    /// Returns the write that accepts runs if it has room for `len` more bytes, or else a new one.
     pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
-        self.open.as_mut().filter(|write| len <= write.room())
+        if self.open.as_ref().is_none_or(|write| write.room() < len) {
+            let blocks = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
+            return self.with_room(blocks).ok();
+        }
+        self.open.as_mut()
     }
 
     /// Adds `piece` to the write that accepts runs, and leaves another buffer in its place.

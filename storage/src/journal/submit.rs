@@ -101,7 +101,7 @@ impl<D: Disk> Journal<D> {
     /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoRoom::NotYet`].
     pub(super) fn submit(&self, disk: &D) {
         while let Some(least) = self.first_waiting() {
-            let room = self.core.queue().with_room(least).map(|write| write.room());
+            let room = self.core.queue().room(least);
             match room.map(|room| self.stage(room)) {
                 Ok(true) => self.submit_staged(disk),
                 Ok(false) | Err(NoRoom::Full) => self.refuse_waiting(),
@@ -110,7 +110,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Places the staged runs, unless another shard has taken the room meanwhile.
+    /// Places the staged runs, unless other shards have taken all room meanwhile.
     fn submit_staged(&self, disk: &D) {
         let page = disk.copy(&self.staged.borrow().bytes);
         let placement = {

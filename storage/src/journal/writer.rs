@@ -124,6 +124,7 @@ impl<D: Disk> Journal<D> {
             return None;
         }
         let (staged, mut queue) = (self.staged.borrow(), self.core.queue());
+        queue.open_with(staged.bytes.len())?;
         if queue.len() > 1 {
             return None;
         }

@@ -34,7 +34,7 @@ const PART_OF_MEMORY: usize = 4;
 const CHUNKS: u32 = 8;
 const CHUNKS_HELD: usize = 3;
 
-/// The block size, and the minimum blocks per chunk: twice the largest write.
+/// The block size, and the minimum blocks per chunk: twice the largest write of one shard.
 const BLOCK_LEN: usize = 4096;
 const LEAST_CHUNK_BLOCKS: usize = 128;
 

@@ -6,8 +6,8 @@
 //! such files in short steps, and pauses after each step for as long as it took.
 //!
 //! **Invariant:** a file is truncated only if it has no name and no other descriptor.
-//! **Invariant:** the space that waits to be freed is less than the free space, or the thread does
-//! not pause. On a full disk, a removal frees its space before it returns.
+//! **Invariant:** the space that waits to be freed is a small part of the free space, or the thread
+//! does not pause. On a full disk, a removal frees its space before it returns.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -24,6 +24,9 @@ const MAX_STEP: u64 = 1 << 30;
 
 /// The step size adapts so that a step takes about this long.
 const STEP_TIME: Duration = Duration::from_millis(2);
+
+/// Waiting files count as used space, so they may take only this fraction of the free space.
+const FREE_SPACE_PART: u64 = 8;
 
 /// Waiting files use at most this fraction of the process's descriptors.
 const DESCRIPTORS_PART: u64 = 16;
@@ -92,7 +95,7 @@ fn defer(file: File) {
         return;
     };
     let (device, bytes) = (metadata.dev(), allocated_bytes(&metadata));
-    let (free, descriptors) = (free_bytes(&file), descriptor_limit());
+    let (limit, descriptors) = (backlog_limit(&file), descriptor_limit());
     // The kernel assigns the lowest free number, so a high one means that few are left.
     let is_scarce = u64::from(file.as_raw_fd().unsigned_abs()) > descriptors / 2;
     // Closing the file can take long, so the guard must be dropped before it.
@@ -101,7 +104,7 @@ fn defer(file: File) {
     let waiting = backlogs.get(&device).map(|it| it.bytes);
     if is_scarce
         || files as u64 >= descriptors / DESCRIPTORS_PART
-        || waiting.unwrap_or(0) + bytes >= free
+        || waiting.unwrap_or(0) + bytes >= limit
     {
         return;
     }
@@ -128,7 +131,7 @@ impl Backlog {
 fn reclaim(device: u64) {
     let mut step = MIN_STEP;
     while let Some((deleted, waiting)) = next_file(device) {
-        let is_urgent = || waiting >= free_bytes(&deleted.file);
+        let is_urgent = || waiting >= backlog_limit(&deleted.file);
         match is_open_elsewhere(&deleted.file) {
             Ok(false) => shrink(&deleted.file, &mut step, is_urgent),
             Ok(true) if deleted.deleted_at.elapsed() < READER_WAIT && !is_urgent() => {
@@ -161,7 +164,8 @@ fn shrink(file: &File, step: &mut u64, is_urgent: impl Fn() -> bool) {
     // Steps over holes and unwritten ends are fast, so the step grows only between files.
     let mut slowest = Duration::ZERO;
     while len > 0 && !is_urgent() {
-        len = len.saturating_sub(*step);
+        // Within a block, the file system would zero data in place, before the removal is durable.
+        len = (len - 1) / *step * *step;
         let started_at = Instant::now();
         if file.set_len(len).is_err() {
             return;
@@ -202,13 +206,13 @@ fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
     metadata.blocks() * 512
 }
 
-/// Returns the free space of the file's file system, or 0 if it is unknown.
-fn free_bytes(file: &File) -> u64 {
+/// Returns how many bytes may wait on the file's file system, or 0 if its free space is unknown.
+fn backlog_limit(file: &File) -> u64 {
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.
     let mut space: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the descriptor is open as long as `file`, and `space` is valid for one write.
     match unsafe { libc::fstatvfs(file.as_raw_fd(), &raw mut space) } {
-        0 => space.f_bavail.saturating_mul(space.f_frsize),
+        0 => space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_PART,
         _ => 0,
     }
 }
