@@ -9,6 +9,7 @@ mod group;
 mod partition;
 mod policy;
 mod spacing;
+mod writers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,7 +29,8 @@ use crate::notice::{Notice, Notified};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
-use policy::{Decisions, FASTER_FROM, Policy, SMALL_WRITE};
+use policy::{CROWD, Decisions, FASTER_FROM, Policy, SMALL_WRITE, Slot};
+use writers::DirectWriters;
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
 const MOST_JOINING: usize = 64;
@@ -37,7 +39,7 @@ const MOST_JOINING: usize = 64;
 /// device busy without queueing the journal's own writes behind a thousand others.
 const MOST_WRITING: usize = 32;
 
-/// A shard that performs no writes itself reports to the policy after this many runs.
+/// A shard that performs no writes itself checks whether a report is due after this many runs.
 const REPORT_RUNS: u32 = 16;
 
 /// Destaging is not postponed once a log has waited this long.
@@ -68,7 +70,9 @@ pub struct Journaling {
     group: Arc<JournalGroup>,
     /// The decisions as of the last report to the policy.
     decisions: Cell<Decisions>,
-    unreported_runs: Cell<u32>,
+    /// The counts since that report.
+    unreported: RefCell<Slot>,
+    writers: Arc<DirectWriters>,
     file: Cell<File>,
     wanted: Notice,
     /// The time until which new logs wait for the file. They do so at most once.
@@ -96,6 +100,7 @@ pub struct Journaling {
 impl Journaling {
     pub fn new(storage: Storage<ShardDisk>, group: Arc<JournalGroup>) -> Self {
         let decisions = Cell::new(group.policy().decisions());
+        let writers = Arc::clone(&group.policy().writers);
         let file = match storage.journal_stats() {
             Some(_) => File::Open,
             None => File::Missing,
@@ -104,7 +109,8 @@ impl Journaling {
             storage,
             group,
             decisions,
-            unreported_runs: Cell::new(0),
+            unreported: RefCell::default(),
+            writers,
             file: Cell::new(file),
             wanted: Notice::default(),
             file_deadline: Cell::new(None),
@@ -156,7 +162,7 @@ impl Journaling {
         let now = millrace_runtime::now();
         if now - since >= BACKLOG_WAIT && self.turns.waiters() >= BACKLOG_LOGS && len < SMALL_WRITE
         {
-            self.report(|policy| policy.new_logs_queue(now));
+            self.report(now, |policy| policy.new_logs_queue(now));
             if self.file_deadline.get().is_none() {
                 self.file_deadline.set(Some(now + MAX_FILE_WAIT));
             }
@@ -272,24 +278,36 @@ impl Journaling {
             let now = millrace_runtime::now();
             let total = self.storage.journal_written_bytes();
             let bytes = total.saturating_sub(self.reported_bytes.replace(total));
-            self.report(|policy| policy.journal_wrote(now, now - start, bytes));
+            self.report(now, |policy| policy.journal_wrote(now, now - start, bytes));
         }
     }
 
     /// Records that the journal has made a log's data durable.
     fn note_journaled(&self) {
-        self.unreported_runs.set(self.unreported_runs.get() + 1);
-        if self.unreported_runs.get() >= REPORT_RUNS {
-            self.report(|_| {});
+        if self.group.mode == JournalUse::Auto {
+            let runs = self.unreported.borrow_mut().journaled();
+            if runs.is_multiple_of(REPORT_RUNS) {
+                self.count(|_, _| {});
+            }
         }
     }
 
-    /// Passes an observation to the policy, and adopts its decisions.
-    fn report(&self, observe: impl FnOnce(&mut Policy)) {
-        let runs = self.unreported_runs.take();
+    /// Counts an event at the current time. Only the first event of a slot takes the policy's lock.
+    fn count(&self, event: impl FnOnce(&mut Slot, Instant)) {
+        if self.group.mode == JournalUse::Auto {
+            let now = millrace_runtime::now();
+            if now >= self.decisions.get().expires_at {
+                self.report(now, |_| {});
+            }
+            event(&mut self.unreported.borrow_mut(), now);
+        }
+    }
+
+    /// Passes the counts and an observation to the policy, and adopts its decisions.
+    fn report(&self, now: Instant, observe: impl FnOnce(&mut Policy)) {
         if self.group.mode == JournalUse::Auto {
             let mut policy = self.group.policy();
-            policy.journaled(runs);
+            policy.report(now, self.unreported.take());
             observe(&mut policy);
             self.decisions.set(policy.decisions());
         }
@@ -311,12 +329,12 @@ impl Journaling {
 
     /// Returns whether logs may soon need a permit.
     fn is_crowded(&self) -> bool {
-        self.decisions.get().is_crowded
+        self.writers.count() >= CROWD
     }
 
     /// Records that a log starts writing `len` new bytes directly.
     pub(super) fn own_write(self: &Rc<Self>, len: usize) -> OwnWrite {
-        self.report(|policy| policy.begins(millrace_runtime::now(), len));
+        self.count(|slot, now| slot.write_started(len, self.writers.start(now)));
         OwnWrite(Rc::clone(self))
     }
 }
@@ -327,13 +345,12 @@ pub(super) struct OwnWrite(Rc<Journaling>);
 impl OwnWrite {
     /// Records a completed write, with `waiting` bytes queued for the next one.
     pub(super) fn done(&self, waiting: usize) {
-        self.0
-            .report(|policy| policy.wrote(millrace_runtime::now(), waiting));
+        self.0.count(|slot, _| slot.write_completed(waiting));
     }
 }
 
 impl Drop for OwnWrite {
     fn drop(&mut self) {
-        self.0.report(|policy| policy.ends(millrace_runtime::now()));
+        self.0.count(|_, now| self.0.writers.end(now));
     }
 }

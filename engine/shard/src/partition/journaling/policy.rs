@@ -7,11 +7,13 @@
 //! because busy cores raise it on any device.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_config::config::JournalUse;
 
 use super::spacing::WriteSpacing;
+use super::writers::{BusyTime, DirectWriters};
 
 /// Length of one observation slot. Slots are evaluated when an event arrives; there is no timer.
 pub(super) const SLOT: Duration = Duration::from_millis(100);
@@ -22,7 +24,7 @@ const SLOTS: usize = 10;
 const SLOTS_IN_A_SECOND: f64 = 10.0;
 
 /// Average number of concurrently writing logs that indicates a device out of IOPS.
-const CROWD: u32 = 16;
+pub(super) const CROWD: u32 = 16;
 
 /// This smaller number suffices if writes average `SLOW_WRITE` or longer and more than one in
 /// `FOLLOWED_PART` has further data waiting. A group may own only a few of the logs that saturate a
@@ -92,7 +94,7 @@ const FASTEST_FROM: f64 = 0.75;
 
 /// The observations of one [`SLOT`].
 #[derive(Clone, Copy, Debug, Default)]
-struct Slot {
+pub(super) struct Slot {
     /// Total time that logs spent writing.
     busy: Duration,
     /// Number of completed direct writes.
@@ -109,6 +111,27 @@ struct Slot {
     journal_writes: u32,
     /// Whether one of those took [`STALLED_WRITE`].
     has_stalled: bool,
+}
+
+impl Slot {
+    /// Records that a log starts writing `len` new bytes directly, beside `other_writers` logs.
+    pub(super) fn write_started(&mut self, len: usize, other_writers: u32) {
+        self.overlaps += u32::from(other_writers > 0 && len < SMALL_WRITE);
+    }
+
+    /// Records a completed direct write, after which `waiting` bytes remain to be written.
+    pub(super) fn write_completed(&mut self, waiting: usize) {
+        self.writes += 1;
+        self.runs += 1;
+        self.followed += u32::from(waiting > 0);
+        self.waiting += waiting as u64;
+    }
+
+    /// Records that the journal has made a log's data durable. Returns the number of runs so far.
+    pub(super) const fn journaled(&mut self) -> u32 {
+        self.runs += 1;
+        self.runs
+    }
 }
 
 /// The load that activated the journal.
@@ -138,8 +161,8 @@ pub(super) struct Decisions {
     pub(super) wants_journal: bool,
     /// Whether the device has run out of IOPS.
     pub(super) is_short: bool,
-    /// Whether so many logs are writing that it soon may.
-    pub(super) is_crowded: bool,
+    /// The end of the slot in which they were made.
+    pub(super) expires_at: Instant,
     /// The size from which a log's new data is written directly.
     large: f64,
 }
@@ -156,11 +179,10 @@ impl Decisions {
 #[derive(Debug)]
 pub(super) struct Policy {
     mode: JournalUse,
-    /// Number of logs that are writing directly.
-    writing: u32,
+    pub(super) writers: Arc<DirectWriters>,
     slot: Slot,
     slot_end: Instant,
-    seen: Instant,
+    busy_before_slot: BusyTime,
     past: VecDeque<Slot>,
     /// Set while the device is out of IOPS.
     shortage: Option<Activation>,
@@ -175,12 +197,16 @@ pub(super) struct Policy {
 
 impl Policy {
     pub(super) fn new(mode: JournalUse, now: Instant) -> Self {
+        Self::with_writers(mode, Arc::new(DirectWriters::new(now)), now)
+    }
+
+    fn with_writers(mode: JournalUse, writers: Arc<DirectWriters>, now: Instant) -> Self {
         Self {
             mode,
-            writing: 0,
+            busy_before_slot: writers.busy_until(now),
+            writers,
             slot: Slot::default(),
             slot_end: now + SLOT,
-            seen: now,
             past: VecDeque::with_capacity(SLOTS),
             shortage: None,
             sharing: None,
@@ -190,12 +216,15 @@ impl Policy {
         }
     }
 
-    /// Records that a log starts writing `len` new bytes directly.
-    pub(super) fn begins(&mut self, now: Instant, len: usize) {
+    /// Adds what a shard has counted since its last report. If another shard has already closed
+    /// that slot, the counts go to the current one.
+    pub(super) fn report(&mut self, now: Instant, counts: Slot) {
+        self.slot.writes += counts.writes;
+        self.slot.followed += counts.followed;
+        self.slot.waiting += counts.waiting;
+        self.slot.runs += counts.runs;
+        self.slot.overlaps += counts.overlaps;
         self.pass_to(now);
-        let overlaps = self.mode == JournalUse::Auto && self.writing > 0 && len < SMALL_WRITE;
-        self.slot.overlaps += u32::from(overlaps);
-        self.writing += 1;
     }
 
     /// Records that many new logs with small batches are queueing to create their first segment.
@@ -206,29 +235,6 @@ impl Policy {
             quiet: 0,
             slots_left: None,
         });
-    }
-
-    /// Records that a log stops writing directly.
-    pub(super) fn ends(&mut self, now: Instant) {
-        self.pass_to(now);
-        self.writing -= 1;
-    }
-
-    /// Records a completed direct write, after which `waiting` bytes remain to be written.
-    pub(super) fn wrote(&mut self, now: Instant, waiting: usize) {
-        if self.mode != JournalUse::Auto {
-            return;
-        }
-        self.pass_to(now);
-        self.slot.writes += 1;
-        self.slot.runs += 1;
-        self.slot.followed += u32::from(waiting > 0);
-        self.slot.waiting += waiting as u64;
-    }
-
-    /// Records that the journal has made a log's data durable `runs` times.
-    pub(super) fn journaled(&mut self, runs: u32) {
-        self.slot.runs += runs;
     }
 
     /// Records a completed journal write, its duration and its length.
@@ -266,7 +272,7 @@ impl Policy {
         Decisions {
             wants_journal: self.wants_journal(),
             is_short: self.is_short(),
-            is_crowded: self.mode == JournalUse::Auto && self.writing >= CROWD,
+            expires_at: self.slot_end,
             large,
         }
     }
@@ -313,27 +319,18 @@ impl Policy {
         }
         if now.saturating_duration_since(self.slot_end) > SLOT * QUIET_SLOTS {
             // After a long idle period, discard all observations.
-            let (mode, writing) = (self.mode, self.writing);
-            *self = Self {
-                writing,
-                ..Self::new(mode, now)
-            };
+            *self = Self::with_writers(self.mode, Arc::clone(&self.writers), now);
             return;
         }
         while now >= self.slot_end {
-            self.work_until(self.slot_end);
             self.close_slot();
             self.slot_end += SLOT;
         }
-        self.work_until(now);
-    }
-
-    fn work_until(&mut self, time: Instant) {
-        self.slot.busy += time.saturating_duration_since(self.seen) * self.writing;
-        self.seen = time;
     }
 
     fn close_slot(&mut self) {
+        let busy = self.writers.busy_until(self.slot_end);
+        self.slot.busy = busy.since(std::mem::replace(&mut self.busy_before_slot, busy));
         self.spacing
             .close_slot(self.slot.journal_writes, self.slot.journal_bytes);
         if self.past.len() == SLOTS {
@@ -406,6 +403,8 @@ impl Policy {
 mod tests {
     use super::*;
 
+    const SHARDS: usize = 32;
+
     /// A device with `operations` IOPS, and `logs` logs that together receive `batches` batches of
     /// `len` bytes per second.
     struct Load {
@@ -429,7 +428,7 @@ mod tests {
 
         fn journal_write(&mut self, took: Duration) {
             self.policy.journal_wrote(self.now, took, 4096);
-            self.policy.journaled(1);
+            self.policy.slot.runs += 1;
         }
 
         /// Simulates direct writes until the policy finds the device out of IOPS or `time` has
@@ -441,8 +440,14 @@ mod tests {
             let mut is_writing = vec![false; load.logs as usize];
             let mut in_order = VecDeque::new();
             let (mut arrived, mut done, mut at) = (0.0, 0.0, 0);
+            let mut shards = [Slot::default(); SHARDS];
             while self.now < end {
                 self.now += step;
+                if self.now >= self.policy.decisions().expires_at {
+                    for counts in std::mem::take(&mut shards) {
+                        self.policy.report(self.now, counts);
+                    }
+                }
                 arrived += f64::from(load.batches) * step.as_secs_f64();
                 while arrived >= 1.0 {
                     arrived -= 1.0;
@@ -450,7 +455,8 @@ mod tests {
                     waiting[at] += 1;
                     if !std::mem::replace(&mut is_writing[at], true) {
                         waiting[at] = 0;
-                        self.policy.begins(self.now, load.len);
+                        let other_writers = self.policy.writers.start(self.now);
+                        shards[at % SHARDS].write_started(load.len, other_writers);
                         in_order.push_back(at);
                     }
                 }
@@ -462,12 +468,12 @@ mod tests {
                     };
                     done -= 1.0;
                     let more = std::mem::take(&mut waiting[log]);
-                    self.policy.wrote(self.now, more as usize * load.len);
+                    shards[log % SHARDS].write_completed(more as usize * load.len);
                     if more > 0 {
                         in_order.push_back(log);
                     } else {
                         is_writing[log] = false;
-                        self.policy.ends(self.now);
+                        self.policy.writers.end(self.now);
                     }
                 }
                 if self.policy.is_short() {
@@ -637,7 +643,7 @@ mod tests {
             for _ in 0..12_000 {
                 world.now += Duration::from_millis(1);
                 world.journal_write(Duration::ZERO);
-                world.policy.journaled(further_runs);
+                world.policy.slot.runs += further_runs;
             }
             assert_eq!(world.policy.wants_journal(), is_kept);
         }
