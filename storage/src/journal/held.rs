@@ -137,6 +137,9 @@ impl PendingWrite {
 pub(super) struct PendingRuns {
     writes: VecDeque<PendingWrite>,
     marks: BTreeMap<LogId, Arc<LogProgress>>,
+    /// The serial and the index in that write of each run whose log has not been opened. Without
+    /// it, every log would search the whole journal after a crash.
+    unopened: BTreeMap<LogId, BTreeSet<(u64, usize)>>,
     /// Whether a chunk that is due for reuse may contain unhandled stuck runs.
     is_due: Arc<AtomicBool>,
 }
@@ -190,6 +193,7 @@ impl PendingRuns {
         generation: u32,
         in_log: Offset,
     ) -> Arc<LogProgress> {
+        self.unopened.remove(&id);
         let mark = self.mark(id);
         mark.generation.store(generation.into(), SeqCst);
         mark.reached(in_log);
@@ -205,6 +209,7 @@ impl PendingRuns {
 
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
+        self.unopened.remove(&id);
         if let Some(mark) = self.marks.remove(&id) {
             mark.generation.store(0, SeqCst);
         }
@@ -212,6 +217,12 @@ impl PendingRuns {
 
     /// Records a durable write.
     pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<HeldRun>) {
+        for (index, (found, mark)) in runs.iter().enumerate() {
+            if !mark.was_opened() {
+                let positions = self.unopened.entry(found.run.log).or_default();
+                positions.insert((serial, index));
+            }
+        }
         self.writes.push_back(PendingWrite {
             serial,
             block,
@@ -288,8 +299,30 @@ impl PendingRuns {
 
     /// Records that the needed runs of the write `serial` were moved to another write.
     pub(super) fn moved(&mut self, serial: u64) {
-        if let Ok(at) = self.writes.binary_search_by_key(&serial, |w| w.serial) {
-            self.writes[at].runs.clear();
+        let Some(at) = self.index_of(serial) else {
+            return;
+        };
+        for (index, (found, _)) in self.writes[at].runs.drain(..).enumerate() {
+            if let Some(positions) = self.unopened.get_mut(&found.run.log) {
+                positions.remove(&(serial, index));
+            }
+        }
+    }
+
+    fn index_of(&self, serial: u64) -> Option<usize> {
+        self.writes
+            .binary_search_by_key(&serial, |it| it.serial)
+            .ok()
+    }
+
+    /// Iterates over the runs that may belong to a log, oldest first.
+    fn candidates(&self, id: LogId) -> Box<dyn Iterator<Item = &HeldRun> + '_> {
+        let run_at = |(serial, index): &(u64, usize)| {
+            Some(&self.writes[self.index_of(*serial)?].runs[*index])
+        };
+        match self.unopened.get(&id) {
+            Some(positions) => Box::new(positions.iter().filter_map(run_at)),
+            None => Box::new(self.writes.iter().flat_map(|write| &write.runs)),
         }
     }
 
@@ -305,21 +338,20 @@ impl PendingRuns {
 
     /// Whether the log has needed runs from any generation.
     pub(super) fn has(&self, id: LogId) -> bool {
-        self.needed().any(|(_, run)| run.run.log == id)
+        self.last_generation(id).is_some()
     }
 
     /// Returns the highest generation among a log's needed runs.
     pub(super) fn last_generation(&self, id: LogId) -> Option<u32> {
-        self.needed()
-            .filter(|(_, it)| it.run.log == id)
-            .map(|(_, it)| it.run.generation)
+        self.candidates(id)
+            .filter(|(it, mark)| it.run.log == id && mark.needs(it.run.generation, it.run.next))
+            .map(|(it, _)| it.run.generation)
             .max()
     }
 
     /// Returns the runs of a log in `generation`, sorted by offset.
     pub(super) fn runs_of(&self, id: LogId, generation: u32) -> Vec<FoundRun> {
-        let runs = self.writes.iter().flat_map(|write| &write.runs);
-        let runs = runs.map(|(run, _)| run);
+        let runs = self.candidates(id).map(|(run, _)| run);
         let of_it = runs.filter(|run| run.run.log == id && run.run.generation == generation);
         let mut runs: Vec<FoundRun> = of_it.cloned().collect();
         runs.sort_by_key(|run| run.run.base);
@@ -343,4 +375,60 @@ fn drop_carried(found: &mut [FoundWrite]) {
 fn distinct(logs: impl Iterator<Item = LogId>, count: usize) -> Vec<LogId> {
     let mut seen = BTreeSet::new();
     logs.filter(|log| seen.insert(*log)).take(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::{PartitionId, TopicId};
+
+    const LOGS: u32 = 1_000;
+    const WRITES: u64 = 5;
+
+    fn log(partition: u32) -> LogId {
+        LogId {
+            topic: TopicId([1; 16]),
+            partition: PartitionId(partition),
+        }
+    }
+
+    /// Returns a journal in which every write has one run of every log.
+    fn recovered() -> PendingRuns {
+        let write = |serial| {
+            let run = |partition| FoundRun {
+                run: JournalRun {
+                    log: log(partition),
+                    generation: 1,
+                    base: Offset(serial),
+                    next: Offset(serial + 1),
+                    in_log: Offset::ZERO,
+                },
+                frames: 0..100,
+            };
+            FoundWrite {
+                serial,
+                blocks: 2..3,
+                runs: (0..LOGS).map(run).collect(),
+            }
+        };
+        PendingRuns::new((1..=WRITES).map(write).collect())
+    }
+
+    #[test]
+    fn a_recovering_log_visits_only_its_own_runs() {
+        let mut pending = recovered();
+        let mut carried = pending.writes[0].runs.clone();
+        carried.reverse();
+        pending.moved(1);
+        pending.add(WRITES + 1, 3, carried);
+        for id in (0..LOGS).map(log) {
+            assert_eq!(pending.candidates(id).count() as u64, WRITES);
+            assert_eq!(pending.last_generation(id), Some(1));
+            let indexed = pending.runs_of(id, 1);
+            assert!(indexed.iter().map(|it| it.run.base.0).eq(1..=WRITES));
+            pending.opened(id, 1, Offset::ZERO);
+            assert_eq!(pending.runs_of(id, 1), indexed);
+        }
+        assert!(pending.unopened.is_empty());
+    }
 }
