@@ -89,44 +89,30 @@ impl WriteQueue {
         }
     }
 
-    /// Returns a write with room for a run that would need `blocks` blocks on its own.
-    pub(super) fn with_room(&mut self, blocks: u32) -> Result<&mut QueuedWrite, NoRoom> {
-        let fits = |write: &QueuedWrite| blocks as usize * BLOCK_LEN <= HEADER_LEN + write.room();
-        while !self.open.as_ref().is_some_and(fits) {
-            self.close_open();
-            let (block, blocks) = self.place(blocks)?;
-            let serial = self.ring.serial();
-            let tail = self.oldest().unwrap_or((serial, block));
-            self.open = Some(QueuedWrite {
-                serial,
-                block,
-                blocks,
-                tail,
-                len: HEADER_LEN,
-                pieces: std::mem::take(&mut self.spare),
-                runs: Vec::new(),
-            });
-        }
-        Ok(self.open.as_mut().expect("the loop has opened a write"))
-    }
-
-    /// Returns the room that [`WriteQueue::with_room`] would offer. Leaves no write without runs
-    /// open, because the writer could start it.
+    /// Returns the bytes available for runs, of which the first would need `blocks` blocks on its
+    /// own. Reserves nothing.
     pub(super) fn room(&mut self, blocks: u32) -> Result<usize, NoRoom> {
-        let room = self.with_room(blocks)?.room();
-        if let Some(empty) = self.open.take_if(|write| write.runs.is_empty()) {
-            self.spare = empty.pieces;
+        let capacity = |blocks: u32| blocks as usize * BLOCK_LEN - HEADER_LEN;
+        match &self.open {
+            Some(write) if write.room() >= capacity(blocks) => Ok(write.room()),
+            _ => self.place_next(blocks).map(|(_, blocks)| capacity(blocks)),
         }
-        Ok(room)
     }
 
     /// Returns the write that accepts runs if it has room for `len` more bytes, or else a new one.
+    /// The caller must add its runs before it releases the lock.
     pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
         if self.open.as_ref().is_none_or(|write| write.room() < len) {
-            let blocks = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
-            return self.with_room(blocks).ok();
+            let least = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
+            let (block, blocks) = self.place_next(least).ok()?;
+            self.open_at(block, blocks);
         }
         self.open.as_mut()
+    }
+
+    /// Whether a queued write would precede the one that takes `len` more bytes.
+    pub(super) fn has_write_before(&self, len: usize) -> bool {
+        !self.closed.is_empty() || self.open.as_ref().is_some_and(|write| write.room() < len)
     }
 
     /// Adds `piece` to the write that accepts runs, and leaves another buffer in its place.
@@ -136,7 +122,7 @@ impl WriteQueue {
         write.pieces.push(std::mem::replace(piece, spare));
     }
 
-    /// Whether [`WriteQueue::with_room`] is certain to return [`NoRoom::Full`].
+    /// Whether [`WriteQueue::room`] is certain to return [`NoRoom::Full`].
     pub(super) fn is_full(&mut self, blocks: u32) -> bool {
         self.open.is_none() && self.place(blocks) == Err(NoRoom::Full)
     }
@@ -188,6 +174,31 @@ impl WriteQueue {
         let queued = self.closed.front().map(|it| (it.serial, it.block));
         let queued = queued.filter(|_| !is_planted(Planted::JournalForgetsQueued));
         self.held.oldest().or(queued)
+    }
+
+    /// Closes the open write, and returns the first block and the capacity of the next write with
+    /// runs. Queues a write that records the tail if one must precede it.
+    fn place_next(&mut self, least: u32) -> Result<(u32, u32), NoRoom> {
+        loop {
+            self.close_open();
+            match self.place(least)? {
+                (block, 0) => self.open_at(block, 0),
+                place => return Ok(place),
+            }
+        }
+    }
+
+    fn open_at(&mut self, block: u32, blocks: u32) {
+        let serial = self.ring.serial();
+        self.open = Some(QueuedWrite {
+            serial,
+            block,
+            blocks,
+            tail: self.oldest().unwrap_or((serial, block)),
+            len: HEADER_LEN,
+            pieces: std::mem::take(&mut self.spare),
+            runs: Vec::new(),
+        });
     }
 
     fn close_open(&mut self) {
@@ -242,7 +253,7 @@ impl QueuedWrite {
     }
 
     /// Returns the number of bytes that can still be added.
-    pub(super) const fn room(&self) -> usize {
+    const fn room(&self) -> usize {
         (self.blocks as usize * BLOCK_LEN).saturating_sub(self.len)
     }
 }

@@ -115,20 +115,17 @@ impl<D: Disk> Journal<D> {
         let least = self.first_waiting()?;
         let room = {
             let mut queue = self.core.queue();
-            queue
-                .is_empty()
-                .then(|| queue.with_room(least).ok())??
-                .room()
+            queue.is_empty().then(|| queue.room(least))?.ok()?
         };
         if !self.stage(room) {
             return None;
         }
         let (staged, mut queue) = (self.staged.borrow(), self.core.queue());
-        queue.open_with(staged.bytes.len())?;
-        if queue.len() > 1 {
+        if queue.has_write_before(staged.bytes.len()) {
             return None;
         }
         let placement = staged.place(queue.open_with(staged.bytes.len())?);
+        assert_eq!(queue.len(), 1, "only a queued write can take the room");
         Some((queue.start().expect("a write is open"), placement))
     }
 
