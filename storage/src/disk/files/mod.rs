@@ -9,6 +9,7 @@
 //!
 //! This module does not retry. It reports a failed operation, and the log decides what to do.
 
+mod backlog;
 mod probe;
 mod reclaim;
 mod shared_sync;

@@ -7,15 +7,16 @@
 //!
 //! **Invariant:** a file is truncated only if it has no name and no other descriptor.
 //! **Invariant:** the space that waits to be freed is a small part of the free space, or the thread
-//! does not pause. On a full disk, a removal frees its space before it returns.
+//! does not pause. On a full disk, no file waits: its space is freed by the removal, or when its
+//! last reader closes it.
 
-use std::collections::{BTreeMap, VecDeque};
+use super::backlog::{Backlogs, Limits};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 /// The smallest step. A smaller file is freed at once.
@@ -25,28 +26,20 @@ const MAX_STEP: u64 = 1 << 30;
 /// The step size adapts so that a step takes about this long.
 const STEP_TIME: Duration = Duration::from_millis(2);
 
+/// Limits the pause after a step during which the disk hung.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
 /// Waiting files count as used space, so they may take only this fraction of the free space.
 const FREE_SPACE_PART: u64 = 8;
-
-/// Waiting files use at most this fraction of the process's descriptors.
-const DESCRIPTORS_PART: u64 = 16;
 
 /// How long a file that is open elsewhere is kept. After that, its last reader frees it.
 const READER_WAIT: Duration = Duration::from_secs(10);
 const READER_POLL: Duration = Duration::from_millis(10);
 
-/// The files of each device. An entry exists while its thread runs.
-static BACKLOGS: Mutex<BTreeMap<u64, Backlog>> = Mutex::new(BTreeMap::new());
-
-#[derive(Default)]
-struct Backlog {
-    files: VecDeque<DeletedFile>,
-    bytes: u64,
-}
+static BACKLOGS: LazyLock<Backlogs<DeletedFile>> = LazyLock::new(Backlogs::new);
 
 struct DeletedFile {
     file: File,
-    bytes: u64,
     deleted_at: Instant,
 }
 
@@ -95,65 +88,35 @@ fn defer(file: File) {
         return;
     };
     let (device, bytes) = (metadata.dev(), allocated_bytes(&metadata));
-    let (limit, descriptors) = (backlog_limit(&file), descriptor_limit());
-    // The kernel assigns the lowest free number, so a high one means that few are left.
-    let is_scarce = u64::from(file.as_raw_fd().unsigned_abs()) > descriptors / 2;
-    // Closing the file can take long, so the guard must be dropped before it.
-    let mut backlogs = backlogs();
-    let files: usize = backlogs.values().map(|it| it.files.len()).sum();
-    let waiting = backlogs.get(&device).map(|it| it.bytes);
-    if is_scarce
-        || files as u64 >= descriptors / DESCRIPTORS_PART
-        || waiting.unwrap_or(0) + bytes >= limit
-    {
-        return;
-    }
-    let thread = std::thread::Builder::new().name("reclaim".into());
-    if waiting.is_none() && thread.spawn(move || reclaim(device)).is_err() {
-        return;
-    }
+    let limits = Limits {
+        bytes: backlog_limit(&file),
+        descriptors: descriptor_limit(),
+        // The kernel assigns the lowest free number.
+        used_descriptors: file.as_raw_fd().unsigned_abs().into(),
+    };
     let deleted_at = Instant::now();
-    backlogs.entry(device).or_default().push(DeletedFile {
-        file,
-        bytes,
-        deleted_at,
+    let deleted = DeletedFile { file, deleted_at };
+    BACKLOGS.add(device, deleted, bytes, limits, || {
+        let thread = std::thread::Builder::new().name("reclaim".into());
+        thread.spawn(move || reclaim(device)).is_ok()
     });
-}
-
-impl Backlog {
-    fn push(&mut self, deleted: DeletedFile) {
-        self.bytes += deleted.bytes;
-        self.files.push_back(deleted);
-    }
 }
 
 /// Frees the files of a device until none is left.
 fn reclaim(device: u64) {
     let mut step = MIN_STEP;
-    while let Some((deleted, waiting)) = next_file(device) {
-        let is_urgent = || waiting >= backlog_limit(&deleted.file);
+    BACKLOGS.drain(device, |deleted| {
+        let is_urgent = || BACKLOGS.bytes(device) >= backlog_limit(&deleted.file);
         match is_open_elsewhere(&deleted.file) {
             Ok(false) => shrink(&deleted.file, &mut step, is_urgent),
             Ok(true) if deleted.deleted_at.elapsed() < READER_WAIT && !is_urgent() => {
-                backlogs().entry(device).or_default().push(deleted);
                 std::thread::sleep(READER_POLL);
+                return Some(deleted);
             }
             Ok(true) | Err(_) => {}
         }
-    }
-}
-
-/// Returns the next file, and the bytes that wait to be freed, including its own.
-fn next_file(device: u64) -> Option<(DeletedFile, u64)> {
-    let mut backlogs = backlogs();
-    let backlog = backlogs.get_mut(&device)?;
-    let Some(deleted) = backlog.files.pop_front() else {
-        backlogs.remove(&device);
-        return None;
-    };
-    let waiting = backlog.bytes;
-    backlog.bytes -= deleted.bytes;
-    Some((deleted, waiting))
+        None
+    });
 }
 
 fn shrink(file: &File, step: &mut u64, is_urgent: impl Fn() -> bool) {
@@ -175,7 +138,7 @@ fn shrink(file: &File, step: &mut u64, is_urgent: impl Fn() -> bool) {
         if took > STEP_TIME {
             *step = (*step / 2).max(MIN_STEP);
         }
-        std::thread::sleep(took);
+        std::thread::sleep(took.min(MAX_PAUSE));
     }
     if slowest < STEP_TIME / 2 && *step < metadata.len() {
         *step = (*step * 2).min(MAX_STEP);
@@ -225,10 +188,6 @@ fn descriptor_limit() -> u64 {
     // SAFETY: `limit` is valid for one write. After a failure it remains 0.
     unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
     limit.rlim_cur
-}
-
-fn backlogs() -> MutexGuard<'static, BTreeMap<u64, Backlog>> {
-    BACKLOGS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
