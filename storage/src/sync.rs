@@ -1,5 +1,5 @@
-//! The primitives of `journal/commit.rs`. The models in `engine/broker/tests/models` compile that file
-//! against loom's versions of these names.
+//! The primitives of the code that crosses threads. The models in `engine/broker/tests/models`
+//! compile that code against loom's versions of these names.
 
 pub(crate) use std::sync::{Mutex, MutexGuard};
 

@@ -11,14 +11,14 @@ use super::submit::{StagedRuns, SubmittedRun};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::log::LogShared;
 use crate::storage::Shared;
-use crate::sync::across;
+use crate::sync::{Mutex, MutexGuard, across};
 use crate::watch::{Gate, Watch};
 use millrace_model::{LogId, Offset};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The result of opening a journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 //! | `sync` | atomics, locks, threads and the event descriptor, by loom's |
 //! | `channels` | `flume` and `futures-channel`, by the same channels with each operation as one step of loom |
 //! | `home` | the runtime of a shard, by a loop that sleeps until its bell rings: a lost wake-up is a deadlock |
+//! | `log` | the logs and the storage around a journal, by logs that check each acknowledgement |
 //!
 //! The real `home.rs` is confined to its thread, except for the bell and the pool that it holds.
 //! Arguments select models by name; `LOOM_MAX_PREEMPTIONS` searches deeper.
@@ -25,6 +26,11 @@ extern crate self as futures_lite;
 extern crate self as millrace_controller;
 extern crate self as millrace_runtime;
 
+// This needs the standard `thread_local`, so it precedes the macro.
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../../storage/src/planted.rs"]
+mod planted;
+
 /// Loom runs all threads of a model on one thread of the system.
 macro_rules! thread_local {
     (static $name:ident: $kind:ty = const $value:block;) => {
@@ -32,6 +38,8 @@ macro_rules! thread_local {
     };
 }
 
+#[path = "../../../../storage/src/disk/files/backlog.rs"]
+mod backlog;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../base/runtime/src/bell.rs"]
 mod bell;
@@ -42,6 +50,9 @@ mod change_list;
 mod commit;
 #[path = "../../../servers/kafka/src/produce/countdown.rs"]
 mod countdown;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../../storage/src/decoder.rs"]
+mod decoder;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
@@ -59,9 +70,14 @@ mod pool;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../base/runtime/src/uring/task_waker.rs"]
 mod task_waker;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../../storage/src/watch.rs"]
+mod watch;
 
 mod channels;
 mod home;
+mod journal;
+mod log;
 mod models;
 mod sync;
 
@@ -69,6 +85,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bell::across;
 use channels::{Receiver, Sender, bounded, oneshot, unbounded};
+use log as storage;
+use millrace_storage::disk;
 use sync::{Mutex, MutexGuard};
 
 struct Shard;
@@ -77,6 +95,20 @@ type ExecutorId = loom::thread::ThreadId;
 
 fn place() -> ExecutorId {
     loom::thread::current().id()
+}
+
+/// Headers get no checksums, because no model tears a write.
+mod footer {
+    use crate::decoder::DecodeError;
+
+    pub(crate) fn seal(bytes: &mut [u8], magic: u32, _: u32) {
+        bytes[..4].copy_from_slice(&magic.to_le_bytes());
+    }
+
+    pub(crate) fn check_seal(bytes: &[u8], magic: u32, _: u32) -> Result<(), DecodeError> {
+        let has_magic = bytes.starts_with(&magic.to_le_bytes());
+        has_magic.then_some(()).ok_or(DecodeError::Magic)
+    }
 }
 
 mod future {

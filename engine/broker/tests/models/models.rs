@@ -9,14 +9,16 @@ use std::task::Poll;
 
 use loom::sync::atomic::{AtomicBool, AtomicUsize};
 use loom::sync::mpsc;
-use millrace_model::ShardId;
+use millrace_model::{Offset, ShardId};
 
+use crate::backlog::{Backlogs, Limits};
 use crate::bell::Bell;
 use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::home::{await_ring, run};
 use crate::home_bytes::share;
+use crate::journal::Scenario;
 use crate::lent::Lender;
 use crate::mailbox::{Mailbox, Outbox};
 use crate::mesh::{Mesh, Message, Reply, mesh};
@@ -24,7 +26,7 @@ use crate::metrics::ShardMetrics;
 use crate::pool::{Pool, blocking};
 use crate::sync::TIMEOUTS;
 use crate::sync::thread::spawn;
-use crate::{Receiver, Shard, across};
+use crate::{Mutex, Receiver, Shard, across};
 
 macro_rules! named {
     ($($model:ident,)*) => { &[$((stringify!($model), $model)),*] };
@@ -34,6 +36,12 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     bell_publishes_each_of_two_writes,
     journal_writes_the_runs_of_each_shard,
     journal_reports_a_writer_that_ends,
+    journal_keeps_the_order_of_staged_runs,
+    journal_stages_again_when_the_room_is_taken,
+    journal_wakes_the_log_that_loses_the_last_room,
+    journal_places_no_staged_run_while_it_carries,
+    backlog_loses_no_file_to_a_thread_that_ends,
+    backlog_of_a_hung_disk_does_not_affect_another,
     pool_runs_jobs_side_by_side,
     pool_loses_no_job_to_a_thread_that_times_out,
     pool_finishes_its_jobs_when_dropped,
@@ -109,6 +117,100 @@ fn journal_reports_a_writer_that_ends() {
         assert_eq!(theirs.progress().durable, 1);
     });
     turn.completed(1);
+}
+
+fn journal_keeps_the_order_of_staged_runs() {
+    let scenario = Scenario::new();
+    assert_eq!(scenario.race([&[64, 128], &[192]]), 0);
+}
+
+/// One block of the chunk is left. Each run may find it taken, or the chunk ended by the other.
+fn journal_stages_again_when_the_room_is_taken() {
+    let scenario = Scenario::new();
+    scenario.fill(4);
+    assert_eq!(scenario.race([&[3072], &[6144]]), 0);
+}
+
+/// The last chunk reserves four blocks for carrying the first, which leaves room for one run.
+fn journal_wakes_the_log_that_loses_the_last_room() {
+    let mut scenario = Scenario::new();
+    scenario.submits_first = true;
+    for blocks in [4, 5] {
+        scenario.fill(blocks);
+    }
+    assert_eq!(scenario.race([&[3072], &[3072]]), 1);
+}
+
+/// The small run fits at once, and the large one only after the stuck run has been carried.
+fn journal_places_no_staged_run_while_it_carries() {
+    let mut scenario = Scenario::new();
+    scenario.submits_first = true;
+    scenario.fill(1).stuck();
+    scenario.fill(5).reached(Offset(1));
+    assert_eq!(scenario.race([&[64], &[18432]]), 0);
+}
+
+/// A deleted file, which reports on closing whether its device's thread has freed it.
+struct DeletedFile {
+    is_freed: bool,
+    on_close: Box<dyn Fn(bool) + Send>,
+}
+
+impl Drop for DeletedFile {
+    fn drop(&mut self) {
+        (self.on_close)(self.is_freed);
+    }
+}
+
+/// Adds a file of one byte. The device's thread postpones its first file, as for a reader.
+fn delete(
+    backlogs: &Arc<Backlogs<DeletedFile>>,
+    device: u64,
+    used_descriptors: u64,
+    on_close: impl Fn(bool) + Send + 'static,
+) {
+    let limits = Limits {
+        bytes: 3,
+        descriptors: 64,
+        used_descriptors,
+    };
+    let (theirs, mut has_reader) = (Arc::clone(backlogs), true);
+    let file = DeletedFile {
+        is_freed: false,
+        on_close: Box::new(on_close),
+    };
+    backlogs.add(device, file, 1, limits, || {
+        let free = move |mut file: DeletedFile| {
+            file.is_freed = !std::mem::take(&mut has_reader);
+            (!file.is_freed).then_some(file)
+        };
+        spawn(move || theirs.drain(device, free));
+        true
+    });
+}
+
+fn backlog_loses_no_file_to_a_thread_that_ends() {
+    let (backlogs, (closed, is_freed)) = (Arc::new(Backlogs::new()), mpsc::channel());
+    for closed in [closed.clone(), closed] {
+        delete(&backlogs, 0, 0, move |it| closed.send(it).unwrap());
+    }
+    (0..2).for_each(|_| assert!(is_freed.recv().unwrap()));
+}
+
+/// The hung disk has used up its limits, and its files take the process above half of its descriptors.
+fn backlog_of_a_hung_disk_does_not_affect_another() {
+    let (backlogs, disk) = (Arc::new(Backlogs::new()), Arc::new(Mutex::new(())));
+    let (hang, (closed, is_freed)) = (disk.lock(), mpsc::channel());
+    for used in 31..33 {
+        let disk = Arc::clone(&disk);
+        delete(&backlogs, 0, used, move |_| drop(disk.lock()));
+    }
+    // The caller closes a file beyond the limits, without the lock.
+    let theirs = Arc::clone(&backlogs);
+    delete(&backlogs, 0, 0, move |_| assert_eq!(theirs.bytes(0), 2));
+    delete(&backlogs, 1, 34, move |it| closed.send(it).unwrap());
+    assert!(is_freed.recv().unwrap());
+    drop(hang);
 }
 
 /// The second job must get a thread while the first blocks, even if both see the same idle thread.

@@ -1,4 +1,4 @@
-//! Loom's versions of the names in `engine/base/runtime/src/sync.rs`.
+//! Loom's versions of the names in `engine/base/runtime/src/sync.rs` and `storage/src/sync.rs`.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -7,6 +7,8 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LockResult, Weak};
 use std::time::Duration;
+
+pub(crate) use crate::bell::across;
 
 // These belong to the system's thread, and so to all threads of a model.
 std::thread_local! {
@@ -19,6 +21,10 @@ std::thread_local! {
 pub(crate) fn reset() {
     EVENTS.take();
     TIMEOUTS.take();
+}
+
+pub(crate) fn wake_together(wake: impl FnOnce()) {
+    wake();
 }
 
 #[derive(Debug)]
