@@ -3,7 +3,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { equal, match, ok, rows, says, sound, text, until } from './checks.js'
+import { copyWith, equal, match, notifies, ok, replacing, rows, says, sound, text, until } from './checks.js'
 
 const READY_MS = 90_000
 const STOP_MS = 20_000
@@ -71,8 +71,6 @@ export class RealBroker {
   }
 }
 
-const copied = page => page.evaluate(() => navigator.clipboard.readText())
-
 export const withBroker = [
   {
     name: 'first start, first topic, first record',
@@ -109,13 +107,12 @@ export const withBroker = [
       await until(async () => await rows(page, 'Records').count() === 100, 'older records')
       await rows(page, 'Records').first().click()
       await says(page, 'total', '.tree')
-      await page.getByRole('button', { name: 'Copy millctl' }).click()
       const shown = await text(page, '.tree')
-      const printed = JSON.parse(await broker.shell(await copied(page)))
+      const printed = JSON.parse(await broker.shell(await copyWith(page, 'Copy millctl')))
       match(shown, new RegExp(`^id: ${printed.id}\\b`))
-      await page.getByLabel('From', { exact: true }).selectOption('oldest')
+      await replacing(page.getByLabel('From', { exact: true }), field => field.selectOption('oldest'))
       await until(async () => page.url().includes('from=oldest') && await rows(page, 'Records').count() === 50, 'the oldest')
-      await page.getByLabel('From', { exact: true }).selectOption('@15m')
+      await replacing(page.getByLabel('From', { exact: true }), field => field.selectOption('@15m'))
       await until(async () => page.url().includes('from=@15m') && await rows(page, 'Records').count() === 50, 'of the last 15 minutes')
     },
   },
@@ -193,12 +190,11 @@ export const withBroker = [
     async test({ page, base, broker }) {
       await page.goto(`${base}topics/orders/settings?change=retention.ms`)
       await page.getByLabel('New value of retention.ms').fill('3 days')
-      await page.getByRole('button', { name: 'Keep orders for 3 days' }).click()
-      await says(page, 'retention.ms is changed', '.said')
+      await notifies(page, 'retention.ms is changed', () => page.getByRole('button', { name: 'Keep orders for 3 days' }).click())
       match(await broker.shell('millctl topic describe orders'), /retention\.ms +259200000/)
       await page.getByRole('link', { name: 'Add partitions' }).click()
       await page.getByRole('button', { name: 'Grow to 4 partitions' }).click()
-      await says(page, '4 partitions')
+      await says(page, '4 partitions, 1 replica')
     },
   },
   {

@@ -1,7 +1,7 @@
 // Tests the latency pages and the merged reports against three real brokers.
 
 import { readFileSync } from 'node:fs'
-import { deepEqual, equal, match, ok, rows, says, sound, text, until } from './checks.js'
+import { deepEqual, equal, match, ok, rows, says, setHidden, sound, text, until } from './checks.js'
 import { LOOKS } from './pictures.js'
 
 const RECORDS = 300
@@ -44,9 +44,13 @@ export const withCharts = require => [
       await page.getByRole('navigation', { name: 'Broker' }).getByRole('link', { name: '2' }).click()
       await says(page, 'Covers broker 2.')
       await page.getByRole('link', { name: 'History' }).click()
+      await says(page, 'Latency over time')
+      // A refresh would clear the text for the pointer's position.
+      await setHidden(page, true)
       await page.getByRole('link', { name: 'device' }).click()
       await page.getByRole('img', { name: 'Heat map of device' }).hover()
       match(await text(page, '.readout'), /samples?, p50 < /)
+      await setHidden(page, false)
       await page.getByRole('textbox', { name: 'Topic' }).fill('orders')
       await page.keyboard.press('Enter')
       await says(page, 'Covers broker 2. A topic is recorded')
@@ -62,7 +66,7 @@ export const withCharts = require => [
         await says(page, words)
         await page.evaluate(axe)
         for (const [colorScheme, width, height] of LOOKS) {
-          await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' })
+          await page.emulateMedia({ colorScheme })
           await page.setViewportSize({ width, height })
           await sound(page)
           const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'best-practice'], resultTypes: ['violations'] }))

@@ -57,6 +57,7 @@ export const withCluster = [
           await sound(page)
         }
         equal(await rows(page, 'Brokers').count(), 3)
+        await page.close()
       }
     },
   },

@@ -19,9 +19,9 @@ class Refused extends Error {
   }
 }
 
-/** Starts the mock; `prefix` is what a proxy would put before all paths. */
+/** Starts the mock; `prefix` is what a proxy would put before all paths. `liveRecords` limits what a live tail receives. */
 export async function start({ port = 0, scene = 'busy', prefix = '' } = {}) {
-  const mock = { requests: [], scene, down: false, user: null, changed: new Map(), created: [], looks: 0, followers: 0 }
+  const mock = { requests: [], scene, down: false, user: null, changed: new Map(), created: [], looks: 0, followers: 0, liveRecords: Infinity }
   const server = createServer(async (request, response) => {
     if (mock.down) return request.socket.destroy()
     const url = new URL(request.url, 'http://mock')
@@ -159,8 +159,8 @@ async function events(mock, kind, query, records, response) {
   if (kind === 'follow') {
     mock.followers += 1
     response.on('close', () => { mock.followers -= 1 })
-    for (let round = 0; !gone(); round += 1) {
-      for (let index = 0; index < 5; index += 1) tell('hit', { ...preview(records[(round * 5 + index) % records.length]), offset: String(91_204_200 + round * 5 + index), timestamp: answers.NOW + round * 100 })
+    for (let sent = 0; !gone();) {
+      for (const end = Math.min(sent + 5, mock.liveRecords); sent < end; sent += 1) tell('hit', { ...preview(records[sent % records.length]), offset: String(91_204_200 + sent), timestamp: answers.NOW + sent * 20 })
       tell('progress', { records: 1200, shown: 5 })
       await wait(100)
     }

@@ -315,6 +315,7 @@ export const withOperations = [
         }
         await says(page, 'is the last user')
         equal(await status('two'), 401)
+        await page.close()
       } finally {
         await broker.stop()
       }

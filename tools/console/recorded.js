@@ -4,15 +4,23 @@ import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import * as answers from './answers.js'
-import { accessible, deepEqual, equal, match, ok, rows, says, sound, text, until } from './checks.js'
+import { accessible, copied, copyWith, deepEqual, equal, match, notifies, ok, replacing, rows, says, setHidden, sound, text, until } from './checks.js'
 import { LOOKS, SCREENS } from './pictures.js'
 
 const ASSETS = fileURLToPath(new URL('../../engine/reports/console/assets/', import.meta.url))
 const FIRST_PAGE_BYTES = 200_000
 const ALL_BYTES = 400_000
+/** The parts of screens that are loaded after the heading. */
+const LATE_PARTS = {
+  records: ['.timeline svg'],
+  record: ['.timeline svg', 'aside h2'],
+  search: ['.timeline svg', '.chip', '.pages button'],
+  produce: ['.command'],
+  reset: ['table[aria-label="What would change"]'],
+  strangers: ['.timeline svg'],
+}
 
 const changes = mock => mock.requests.filter(({ plan }) => !plan)
-const copied = page => page.evaluate(() => navigator.clipboard.readText())
 
 export const recorded = require => [
   {
@@ -46,12 +54,13 @@ export const recorded = require => [
   // Wide and light, narrow and dark: what is wrong in one of the others is wrong in these.
   ...[LOOKS[0], LOOKS[3]].map(([colorScheme, width, height]) => ({
     name: `every screen is whole and open to everybody, ${width} px, ${colorScheme}`,
-    browser: { viewport: { width, height }, colorScheme, reducedMotion: 'reduce' },
+    browser: { viewport: { width, height }, colorScheme },
     async test({ page, base }) {
-      for (const path of Object.values(SCREENS)) {
+      for (const [name, path] of Object.entries(SCREENS)) {
         await page.goto(base + path)
-        await page.locator('main h1').first().waitFor({ state: 'attached' })
-        await page.waitForTimeout(60)
+        // A refresh would change the screen while axe examines it.
+        await setHidden(page, true)
+        for (const part of ['main h1', ...LATE_PARTS[name] ?? []]) await page.locator(part).first().waitFor({ state: 'attached' })
         await sound(page)
         // A few rows are as good as a hundred.
         await page.evaluate(() => document.querySelectorAll('tbody tr:nth-child(n + 9), .setting:nth-child(n + 5)').forEach(row => row.remove()))
@@ -141,10 +150,8 @@ export const recorded = require => [
       await says(page, '{"id":9007199254741054,', 'aside pre')
       await page.getByRole('button', { name: 'Hex', exact: true }).click()
       await says(page, '000000 7b 22 69 64', 'aside pre')
-      await page.getByRole('button', { name: 'Copy millctl' }).click()
-      equal(await copied(page), 'millctl consume orders --partition 8 --from 91204118 --count 1')
-      await page.getByRole('button', { name: 'Copy link' }).click()
-      equal(await copied(page), `${base}topics/orders?from=8:91204118&at=8:91204118`)
+      equal(await copyWith(page, 'Copy millctl'), 'millctl consume orders --partition 8 --from 91204118 --count 1')
+      equal(await copyWith(page, 'Copy link'), `${base}topics/orders?from=8:91204118&at=8:91204118`)
       await page.getByRole('button', { name: 'Before' }).click()
       await page.waitForURL('**at=8:9120396*')
       await page.keyboard.press('Escape')
@@ -156,7 +163,7 @@ export const recorded = require => [
     async test({ page, base }) {
       await page.goto(`${base}topics/orders?at=3:91204131`)
       await says(page, 'items', '.tree')
-      await page.getByTitle('Search for value.items[0].sku=').first().click({ force: true })
+      await page.getByTitle('Search for value.items[0].sku=').first().click()
       await page.waitForURL('**q=value.items*')
       match(new URL(page.url()).searchParams.get('q'), /^value\.items\[0\]\.sku=B-\d+$/)
     },
@@ -167,14 +174,14 @@ export const recorded = require => [
       await page.goto(`${base}topics/orders`)
       const asked = []
       page.on('request', request => asked.push(decodeURIComponent(request.url())))
-      await page.getByLabel('From', { exact: true }).selectOption('@15m')
+      await replacing(page.getByLabel('From', { exact: true }), field => field.selectOption('@15m'))
       await until(() => asked.some(url => url.includes('records?from=@15m')), '15 minutes')
       await page.getByLabel('From', { exact: true }).selectOption('offset')
-      await page.getByLabel('Partition', { exact: true }).selectOption('3').catch(() => {})
+      await page.getByLabel('Partition', { exact: true }).selectOption('3')
       await page.goto(`${base}topics/orders`)
       await page.getByLabel('From', { exact: true }).selectOption('offset')
       await page.getByLabel('Offset').fill('91,204,000')
-      await page.getByRole('button', { name: 'Search' }).click()
+      await replacing(page.getByRole('button', { name: 'Search' }), button => button.click())
       await until(() => asked.some(url => url.includes('records?from=0:91204000')), 'an offset')
       await page.getByLabel('From', { exact: true }).selectOption('time')
       await page.getByLabel('Time, UTC+1').fill('2026-12-21T13:22:05')
@@ -232,26 +239,34 @@ export const recorded = require => [
     async test({ page, base, mock }) {
       await page.goto(`${base}topics/orders`)
       await says(page, 'user-17')
+      await page.locator('.timeline svg').waitFor()
+      const records = rows(page, 'Records')
+      const holdsNewRecords = async count => {
+        mock.liveRecords += 5
+        await says(page, '5 new', '.progress button')
+        await page.clock.runFor(500)
+        equal(await records.count(), count)
+      }
+      mock.liveRecords = 35
       await page.keyboard.press('f')
-      await until(async () => await rows(page, 'Records').count() > 80, 'new rows')
+      await until(async () => await records.count() === 85, 'new rows')
       await says(page, 'Showing 5 of 1,200 records')
-      await rows(page, 'Records').nth(2).click()
-      await says(page, ' new', '.progress button')
-      const held = await rows(page, 'Records').count()
-      await page.waitForTimeout(500)
-      equal(await rows(page, 'Records').count(), held)
+      await records.nth(2).hover()
+      await holdsNewRecords(85)
+      await page.mouse.move(0, 0)
+      await until(async () => await records.count() === 90, 'the rows that were held during the hover')
+      await records.nth(2).click()
+      await says(page, '91204237', 'aside h2')
+      await page.mouse.move(0, 0)
+      await holdsNewRecords(90)
       await page.locator('.progress button').click()
-      await until(async () => await rows(page, 'Records').count() > held, 'what was held')
-      // Hidden for a minute, it gives its connection back; shown again, it goes on.
-      const look = away => page.evaluate(away => {
-        Object.defineProperty(document, 'hidden', { configurable: true, value: away })
-        document.dispatchEvent(new Event('visibilitychange'))
-      }, away)
+      await until(async () => await records.count() === 95, 'the rows that were held for the open record')
+      // A page that is hidden for a minute closes its stream, and resumes when it is shown.
       equal(mock.followers, 1)
-      await look(true)
+      await setHidden(page, true)
       await page.clock.fastForward(61_000)
       await until(() => mock.followers === 0, 'its connection is given back')
-      await look(false)
+      await setHidden(page, false)
       await until(() => mock.followers === 1, 'it goes on')
       await page.keyboard.press('Escape')
       await says(page, 'Stopped following')
@@ -333,7 +348,7 @@ export const recorded = require => [
       const button = page.getByRole('button', { name: 'Delete returns permanently' })
       const field = page.getByLabel('Type the topic')
       await field.fill('return')
-      await page.waitForTimeout(300)
+      await page.clock.runFor(300)
       ok(await button.isDisabled())
       await field.fill('returns')
       await says(page, 'millctl topic delete returns')
@@ -373,6 +388,8 @@ export const recorded = require => [
     name: 'a strip shows when records came, and leads there',
     async test({ page, base }) {
       await page.goto(`${base}topics/orders`)
+      // A refresh would reset the text for the pointer's position.
+      await setHidden(page, true)
       const strip = page.locator('.timeline svg')
       const { x, y, width } = await strip.boundingBox()
       await page.mouse.move(x + width / 2, y + 9)
@@ -480,6 +497,8 @@ export const recorded = require => [
     async test({ page, base }) {
       await page.goto(base)
       await says(page, 'Busiest topics')
+      // The second key of a shortcut must follow within 1.5 s.
+      await page.clock.setFixedTime(answers.NOW)
       await page.keyboard.press('g')
       await page.keyboard.press('t')
       await says(page, '__consumer_offsets')
@@ -501,14 +520,29 @@ export const recorded = require => [
       equal(await page.locator('#zone').innerText(), 'UTC+1')
       await page.keyboard.press('z')
       equal(await page.locator('#zone').innerText(), 'UTC')
-      await page.keyboard.press('y')
-      await says(page, 'The address is copied', '.said')
+      await notifies(page, 'The address is copied', () => page.keyboard.press('y'))
       equal(await copied(page), page.url())
       await page.keyboard.press('?')
       await page.getByLabel('Enable shortcuts').uncheck()
       await page.getByRole('button', { name: 'Close' }).click()
       await page.keyboard.press('z')
       equal(await page.locator('#zone').innerText(), 'UTC')
+    },
+  },
+  {
+    name: 'Enter in the global search waits for a slow response',
+    async test({ page, base }) {
+      await page.goto(`${base}brokers`)
+      await says(page, '10.0.0.10:9092')
+      let respond
+      const delay = new Promise(done => { respond = done })
+      await page.route(/match=billing/, route => delay.then(() => route.continue()))
+      await page.clock.pauseAt(answers.NOW + 3_600_000)
+      await page.locator('#find').fill('billing')
+      await page.keyboard.press('Enter')
+      await page.clock.runFor(200)
+      respond()
+      await page.waitForURL('**/group?id=billing')
     },
   },
   {

@@ -3,7 +3,7 @@
 import { execFileSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
-import { equal, match, ok, rows, says, sound, text, until } from './checks.js'
+import { equal, match, notifies, ok, rows, says, sound, text, until } from './checks.js'
 import { RealBroker } from './broker.js'
 
 const SKIP = fileURLToPath(new URL('../skip', import.meta.url))
@@ -23,16 +23,14 @@ export const withStrain = [
       // A conflict requires that the second page has loaded the old value.
       await ben.getByLabel('New value of retention.ms').waitFor()
       await ann.getByLabel('New value of retention.ms').fill('3 days')
-      await ann.getByRole('button', { name: 'Keep shared for 3 days' }).click()
-      await says(ann, 'retention.ms is changed', '.said')
+      await notifies(ann, 'retention.ms is changed', () => ann.getByRole('button', { name: 'Keep shared for 3 days' }).click())
       await ben.getByLabel('New value of retention.ms').fill('1 day')
       await says(ben, 'Another user has set retention.ms to 259200000 in the meantime')
       match(await broker.shell('millctl topic describe shared'), /retention\.ms +259200000/)
       await ben.getByRole('button', { name: 'Reload' }).click()
       await until(async () => await ben.getByLabel('New value of retention.ms').inputValue() === '259200000', 'what ann has set')
       await ben.getByLabel('New value of retention.ms').fill('1 day')
-      await ben.getByRole('button', { name: 'Keep shared for 1 day' }).click()
-      await says(ben, 'retention.ms is changed', '.said')
+      await notifies(ben, 'retention.ms is changed', () => ben.getByRole('button', { name: 'Keep shared for 1 day' }).click())
       match(await broker.shell('millctl topic describe shared'), /retention\.ms +86400000/)
       await ben.goto(base)
       await says(ben, 'shared', '.lately')
@@ -156,11 +154,13 @@ export const withStrain = [
         equal(await rows(page, 'Records').count(), 50, 'the records on the next day')
         await page.goto(`${full.url}topics/logs/produce`)
         await page.getByLabel('Value', { exact: true }).fill('x'.repeat(60_000))
+        const button = page.getByRole('button', { name: 'Produce to logs' })
         // The last file may have room for some more.
         await until(async () => {
-          await page.getByRole('button', { name: 'Produce to logs' }).click({ timeout: 500 }).catch(() => {})
+          if (await button.isEnabled()) await button.click()
           return page.getByRole('alert').isVisible()
         }, 'a refusal')
+        await page.close()
       } finally {
         await full.stop()
       }

@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { NOW } from './answers.js'
 import { withCharts } from './charts.js'
-import { accessible, sound } from './checks.js'
+import { accessible, LONGEST_WAIT_MS, sound } from './checks.js'
 import { measure } from './measure.js'
 import { start } from './mock.js'
 import { withOperations } from './operations.js'
@@ -20,13 +20,13 @@ import { withStrain } from './strain.js'
 const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, overview: { type: 'string' }, measure: { type: 'boolean' } } })
 const require = createRequire(resolve(options.modules, 'package.json'))
 const { chromium } = require('playwright-core')
-const LONGEST_WAIT_MS = 15_000
 const AT_ONCE = 3
 
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'] })
 
 async function open({ faults = [], fixed = true, statuses = [], origin, ...more } = {}) {
-  const context = await browser.newContext({ timezoneId: 'Europe/Berlin', locale: 'en-GB', permissions: ['clipboard-read', 'clipboard-write'], ...more })
+  // A slow screen fades in, and has too little contrast until the transition ends.
+  const context = await browser.newContext({ reducedMotion: 'reduce', timezoneId: 'Europe/Berlin', locale: 'en-GB', permissions: ['clipboard-read', 'clipboard-write'], ...more })
   context.setDefaultTimeout(LONGEST_WAIT_MS)
   const page = await context.newPage()
   if (fixed) await page.clock.install({ time: NOW })
@@ -57,7 +57,7 @@ async function attempt(name, { statuses, browser: browserOptions, fixed }, work)
     await work(opener)
   } catch (error) {
     faults.unshift(error.stack ?? String(error))
-    await pages[0]?.screenshot({ path: resolve(options.modules, `${name.replace(/\W+/g, '-')}.png`) }).catch(() => {})
+    await pages.find(page => !page.isClosed())?.screenshot({ path: resolve(options.modules, `${name.replace(/\W+/g, '-')}.png`) }).catch(() => {})
   }
   for (const page of pages) await page.context().close()
   console.log(`${faults.length ? 'FAILED' : 'ok    '} ${name} (${Math.round(performance.now() - began)} ms)`)

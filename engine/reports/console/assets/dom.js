@@ -152,11 +152,12 @@ export function copies(label, text, more = {}) {
   }, label)
 }
 
-/** Debounces `work` by `ms` milliseconds. */
+/** Debounces `work` by `ms` milliseconds. `cancel()` drops a pending call. */
 export function settled(ms, work) {
   let timer
-  return (...given) => {
+  const debounced = (...given) => {
     clearTimeout(timer)
     timer = setTimeout(() => work(...given), ms)
   }
+  return Object.assign(debounced, { cancel: () => clearTimeout(timer) })
 }

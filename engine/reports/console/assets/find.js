@@ -88,7 +88,8 @@ export function finder(input, list, page) {
       draw()
     } else if (event.key === 'Enter') {
       event.preventDefault()
-      // The user may press Enter before the list has loaded.
+      // The user may press Enter before the list has loaded. A later lookup would supersede this one.
+      soon.cancel()
       await look()
       take(choices[chosen] ?? { href: at('topics', { match: input.value.trim() }) })
     }

@@ -146,6 +146,8 @@ export function deed({ label, danger = false, fields, wants, done, outdated = nu
   }
   let timer
   const soon = () => {
+    // The response to an earlier dry run must not enable the button.
+    asked += 1
     button.disabled = true
     clearTimeout(timer)
     timer = setTimeout(plan, 200)

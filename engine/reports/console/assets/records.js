@@ -50,7 +50,9 @@ function save(name, rows) {
 export async function records(page, about, frame) {
   const query = { from: 'newest', q: '', partition: '', ...Object.fromEntries(page.query) }
   const cache = new WeakMap()
-  const list = h('tbody')
+  // A live tail does not move the rows while the user points at them.
+  const point = event => { if (running?.follow) running.hovered = event.type !== 'pointerleave' }
+  const list = h('tbody', { onpointermove: point, onpointerdown: point, onpointerleave: point })
   const says = h('div.progress')
   const more = h('div.pages')
   const aside = h('aside', { 'aria-label': 'The chosen record', tabindex: -1 })
@@ -245,7 +247,7 @@ export async function records(page, about, frame) {
   const follow = async () => {
     stop()
     const abort = new AbortController()
-    const mine = { abort, follow: true, hold: false }
+    const mine = { abort, follow: true, hold: false, hovered: false }
     running = mine
     followButton.firstChild.data = 'Stop following'
     more.replaceChildren()
@@ -260,12 +262,12 @@ export async function records(page, about, frame) {
     }
     const tell = () => render(says,
       h('p', { role: 'status' }, 'Following. ', rate && rate.records > rate.shown ? `${query.q ? 'Found' : 'Showing'} ${whole(rate.shown)} of ${whole(rate.records)} records.` : rows.length === 0 ? 'Nothing new yet.' : ''),
-      mine.hold && waiting.length > 0 && h('button.small', { onclick: take }, `${whole(waiting.length)} new`))
+      (mine.hold || mine.hovered) && waiting.length > 0 && h('button.small', { onclick: take }, `${whole(waiting.length)} new`))
     tell()
     const timer = setInterval(() => {
       if (waiting.length === 0) return
-      if (mine.hold || scrollY > 200) {
-        mine.hold = true
+      if (scrollY > 200) mine.hold = true
+      if (mine.hold || mine.hovered) {
         waiting = waiting.slice(-MOST_ROWS)
         tell()
       } else take()
