@@ -82,7 +82,7 @@ export async function sound(page) {
 
 /** Fails if axe finds an accessibility problem. */
 export async function accessible(page, require) {
-  await page.evaluate(readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'))
-  const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'best-practice'], resultTypes: ['violations'] }))
+  if (!await page.evaluate(() => 'axe' in globalThis)) await page.evaluate(readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'))
+  const violations = await page.evaluate(async () => (await globalThis.axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'best-practice'], resultTypes: ['violations'] })).violations)
   deepEqual(violations.map(({ id, nodes }) => `${page.url()}: ${id}: ${nodes[0].html.slice(0, 160)} ${nodes[0].failureSummary}`), [])
 }

@@ -17,12 +17,13 @@ import { recorded } from './recorded.js'
 import { stage } from './scene.js'
 import { withStrain } from './strain.js'
 
-const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, overview: { type: 'string' }, measure: { type: 'boolean' } } })
+const { values: options } = parseArgs({ options: { modules: { type: 'string' }, 'broker-binary': { type: 'string' }, only: { type: 'string', default: '' }, pictures: { type: 'string' }, overview: { type: 'string' }, measure: { type: 'boolean' }, 'save-pages': { type: 'boolean' } } })
 const require = createRequire(resolve(options.modules, 'package.json'))
 const { chromium } = require('playwright-core')
 const AT_ONCE = 3
 
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'] })
+// An emulated GPU is more expensive than drawing without one.
+const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ['--no-sandbox', '--disable-gpu', '--disable-software-rasterizer', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'] })
 
 async function open({ faults = [], fixed = true, statuses = [], origin, ...more } = {}) {
   // A slow screen fades in, and has too little contrast until the transition ends.
@@ -71,12 +72,12 @@ function kafka(address) {
   return new Kafka({ clientId: 'checkout', brokers: [address], logLevel: logLevel.NOTHING, connectionTimeout: LONGEST_WAIT_MS, retry: { retries: 10 } })
 }
 
-/** Checks the page in both themes and widths, and saves a screenshot of each. */
+/** Checks the page in both themes and widths. `--save-pages` saves a screenshot of each. */
 async function look(page, name) {
   for (const [colorScheme, width, height] of LOOKS.toReversed()) {
     await page.emulateMedia({ colorScheme })
     await page.setViewportSize({ width, height })
-    await page.screenshot({ path: resolve(options.modules, 'pages', `${name}-${colorScheme}-${width}.png`) })
+    if (options['save-pages']) await page.screenshot({ path: resolve(options.modules, 'pages', `${name}-${colorScheme}-${width}.png`) })
     await sound(page)
   }
   await accessible(page, require)
