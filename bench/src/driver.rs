@@ -287,7 +287,7 @@ commonConfig: |
     }
 
     #[test]
-    fn security_is_applied_and_other_keys_are_named_without_values() {
+    fn security_is_applied_and_other_keys_are_reported_without_values() {
         let mut load = load(&["e2e"]);
         let more =
             "  security.protocol=sasl_ssl\n  sasl.mechanism=PLAIN\n  ssl.key.password=hidden";
@@ -300,7 +300,7 @@ commonConfig: |
     }
 
     #[test]
-    fn invalid_keys_are_named() {
+    fn invalid_keys_are_reported() {
         for (text, key) in [
             (format!("{FILE}  linger.ms=soon"), "linger.ms"),
             (

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn places_bound_what_is_in_flight_and_lanes_take_turns() {
+    fn in_flight_batches_are_bounded_and_lanes_alternate() {
         let mut flow = Flow::new(window(), 2, 2);
         (0..3).for_each(|number| flow.offer(parcel(number, 150)));
         let lane = |next: Option<(usize, Parcel)>| next.map(|(lane, of)| (lane, of.number));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_due_in_the_window_counts_and_from_when_it_was_due() {
+    fn latency_is_measured_from_scheduled_times_within_the_window() {
         let mut flow = Flow::new(window(), 9, 1);
         for (number, due) in [(0, 99), (1, 100), (2, 199), (3, 200)] {
             flow.offer(parcel(number, due));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn records_due_one_by_one_are_measured_one_by_one() {
+    fn individually_scheduled_records_are_measured_individually() {
         let mut flow = Flow::new(window(), 1, 1);
         let lingering = Parcel {
             apart: MILLI,
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_an_error_and_no_record() {
+    fn a_rejected_record_counts_as_an_error() {
         let mut flow = Flow::new(window(), 1, 1);
         flow.offer(parcel(0, 150));
         flow.send_next().unwrap();

@@ -43,7 +43,7 @@ mod tests {
     use crate::measure::Step;
 
     #[test]
-    fn plotters_find_their_columns() {
+    fn output_has_the_hgrm_columns() {
         let step = |quantile, us, count| Step {
             quantile,
             us,

@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_sorted_values() {
+    fn quantiles_match_sorted_values() {
         let mut latencies = Latencies::default();
         let mut values: Vec<u64> = (1..=10_000).map(|n| n * 1_000).collect();
         fastrand::Rng::with_seed(7).shuffle(&mut values);

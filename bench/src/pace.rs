@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn lingering_records_are_due_one_by_one() {
+    fn lingering_records_are_scheduled_individually() {
         let line = "produce --rate 1000 --duration 100ms --warm-up 0s --linger 3ms --batch";
         let cut = all(supply(&format!("{line} 10"), 0));
         assert_eq!((cut[0].records, cut[0].ready), (4, 3 * MILLI));

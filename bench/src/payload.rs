@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn each_record_carries_when_it_was_due() {
+    fn each_record_carries_its_scheduled_time() {
         let (mut maker, shapes) = made("e2e --batch 3 --size 8..20");
         let milli = Duration::from_millis(1);
         let batch = maker.stamped(shapes.of(1), 7 * milli, milli).unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_sent_from_one_end_to_the_other_and_again() {
+    fn a_payload_file_is_sent_in_a_loop() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(b"abcde").unwrap();
         let line = format!(
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_has_nothing_is_named() {
+    fn an_empty_payload_file_is_reported() {
         let empty = tempfile::NamedTempFile::new().unwrap();
         for path in [empty.path().display().to_string(), "/nowhere".to_owned()] {
             let load = load(&["produce", "--payload", &format!("file:{path}")]);

@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn one_hiccup_decides_nothing() {
+    fn a_single_outlier_does_not_change_the_result() {
         let (steady, _) = searched(1_000, |rate, _| rate <= 50_000);
         let (hiccups, _) = searched(1_000, |rate, step| rate <= 50_000 && step != 2);
         assert_eq!(steady.highest(), hiccups.highest());
     }
 
     #[test]
-    fn it_ends_where_nothing_passes_and_where_everything_does() {
+    fn the_search_terminates_if_all_rates_pass_or_fail() {
         let (nothing, _) = searched(1_000, |_, _| false);
         assert_eq!(nothing.highest(), None);
         let (everything, _) = searched(1_000, |_, _| true);

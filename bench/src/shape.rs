@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_takes_what_fits_its_bytes() {
+    fn a_batch_is_filled_to_its_byte_limit() {
         let load = load(&["produce", "--size", "1000", "--batch-bytes", "2999"]);
         assert_eq!(Shapes::new(&load, 1).of(0).sizes.len(), 2);
         let load = self::load(&["produce", "--size", "1..1000", "--batch-bytes", "64KiB"]);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_drawn_whole_and_the_same_from_the_same_seed() {
+    fn sizes_cover_the_range_and_are_deterministic() {
         let load = load(&["produce", "--size", "100..103"]);
         let sizes = |seed| {
             let shapes = Shapes::new(&load, seed);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_lingers_has_what_is_due_meanwhile() {
+    fn a_batch_includes_records_scheduled_during_linger() {
         let with = |linger| {
             let line = format!("produce --rate 2000 --producers 2 --batch 50 --linger {linger}");
             let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());

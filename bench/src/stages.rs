@@ -282,7 +282,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_breakdown_has_what_batches_went_through() {
+    fn the_breakdown_lists_the_recorded_stages() {
         let breakdown = Breakdown::from(&document());
         let names: Vec<&str> = breakdown.stages.iter().map(|s| s.stage.as_str()).collect();
         assert_eq!(names, ["append", "device", "ack"]);

@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_has_a_stretch_each_second_and_no_short_one() {
+    fn a_series_has_one_full_interval_per_second() {
         let start = Instant::now();
         let at = |millis: u64| start + Duration::from_millis(millis);
         let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_series_has_longer_stretches() {
+    fn a_long_series_has_longer_intervals() {
         let start = Instant::now();
         let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
         let read = |second| reading(start + Duration::from_secs(second), second, 0, second);

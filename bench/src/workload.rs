@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_cannot_be_honoured_are_named() {
+    fn unsupported_keys_are_reported() {
         for line in [
             "colour: red",
             "topics: 3",

@@ -86,7 +86,7 @@ fn counts(report: &Report) -> [u64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_group_reads_every_record_once_and_nothing_is_left_behind() {
+async fn every_group_reads_every_record_once_and_ends_without_lag() {
     let cluster = Cluster::start();
     for protocol in cluster.protocols() {
         let report = complete(&format!(
@@ -126,7 +126,7 @@ async fn an_existing_topic_keeps_its_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_vanish_from_the_log_are_lost() {
+async fn missing_records_are_reported_as_lost() {
     let cluster = Cluster::start();
     let client = cluster.client().await;
     let topic = client.create_topic("orders", Some(1), &[]).await.unwrap();
@@ -188,7 +188,7 @@ fn start_worker(secret: &NamedTempFile) -> BrokerProcess {
 }
 
 #[test]
-fn workers_need_the_secret_add_up_and_are_reported_when_they_die() {
+fn workers_are_authenticated_aggregated_and_monitored() {
     let cluster = Cluster::start();
     let [secret, other] = [b'a', b'b'].map(|byte| {
         let mut file = NamedTempFile::new().unwrap();

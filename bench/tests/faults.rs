@@ -38,7 +38,7 @@ fn start_sink(options: &str) -> BrokerProcess {
 }
 
 #[test]
-fn options_that_contradict_each_other_have_an_exit_code_of_their_own() {
+fn conflicting_options_have_a_distinct_exit_code() {
     for (line, word) in [
         ("produce --consumers 3", "--consumers"),
         ("consume --rate 5", "--rate"),
@@ -56,7 +56,7 @@ fn options_that_contradict_each_other_have_an_exit_code_of_their_own() {
 }
 
 #[test]
-fn a_target_that_is_not_there_is_named() {
+fn a_missing_target_is_reported() {
     // This socket is never read, and the port has no listener.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let over_quic = silent.local_addr().unwrap().to_string();
@@ -72,7 +72,7 @@ fn a_target_that_is_not_there_is_named() {
 }
 
 #[test]
-fn a_broker_that_dies_is_reported_with_what_it_took() {
+fn a_broker_crash_is_reported_with_partial_results() {
     let mut sink = start_sink("--delay 20ms");
     let address = sink.kafka();
     let line = format!(
@@ -98,7 +98,7 @@ fn a_broker_that_dies_is_reported_with_what_it_took() {
 }
 
 #[test]
-fn a_report_that_cannot_be_written_is_printed_all_the_same() {
+fn a_report_is_printed_if_its_file_cannot_be_written() {
     let sink = start_sink("");
     let address = sink.kafka();
     let (code, report, complaint) = run(&format!(
@@ -129,7 +129,7 @@ fn an_unreachable_rate_is_reported_with_the_achieved_rate() {
 }
 
 #[test]
-fn a_ramp_reports_each_step_and_fails_where_none_keeps_the_bound() {
+fn a_ramp_reports_each_step_and_fails_if_none_meets_the_bound() {
     let sink = start_sink("--delay 20ms");
     let address = sink.kafka();
     let line = format!("produce --kafka {address} --duration 100ms --warm-up 0s --rate 2");

@@ -111,7 +111,7 @@ async fn sent_records_are_delivered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_not_there_is_named() {
+async fn an_unreachable_broker_is_reported() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
@@ -122,7 +122,7 @@ async fn a_broker_that_is_not_there_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_brokers_listener_takes_the_load_and_gives_it_back() {
+async fn the_kafka_listener_serves_produce_and_consume_loads() {
     let broker = Started::new();
     let more = "--producers 3 --partitions 2 --batch 5 --in-flight 4 --duration 200ms --warm-up 0s";
     let load = load("produce", broker.kafka(), more);

@@ -26,7 +26,7 @@ fn report(line: &str) -> Value {
 const SHORT: &str = "--duration 200ms --warm-up 50ms --limits --limits-duration 20ms";
 
 #[test]
-fn a_latency_is_held_against_append_and_round_trip() {
+fn latency_is_compared_with_append_and_round_trip() {
     let report = report(&format!("produce {SHORT} --json"));
     let limits = &report["limits"];
     let binding = "quic.round_trip.1KiB + disk.append.4KiB";
@@ -56,13 +56,13 @@ fn throughput_is_compared_with_the_slower_path_in_the_text_report() {
 }
 
 #[test]
-fn a_run_that_is_not_to_be_held_against_anything_is_not() {
+fn limits_are_not_measured_by_default() {
     let report = report("produce --duration 100ms --warm-up 0s --json");
     assert_eq!(report["limits"], Value::Null);
 }
 
 #[test]
-fn a_broker_elsewhere_needs_a_directory() {
+fn a_remote_broker_needs_a_directory() {
     let done = bench("produce --broker 127.0.0.1:1 --limits");
     let why = String::from_utf8_lossy(&done.stderr);
     assert!(

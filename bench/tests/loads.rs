@@ -58,7 +58,7 @@ async fn clients_spread_over_topics_partitions_and_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_beyond_the_partitions_read_the_same() {
+async fn excess_consumers_read_the_same_partitions() {
     let line = "e2e --consumers 3 --rate 200 --duration 300ms --warm-up 0s --in-flight 32";
     let (measured, _) = measured(line).await;
     assert_eq!(measured.tally.acked.records, 60);
@@ -148,7 +148,7 @@ async fn settings_reach_the_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_are_measured_beside_the_same_without() {
+async fn transactions_are_compared_with_a_non_transactional_run() {
     let options = |more: &str| {
         let line = format!("millrace-bench transactions --embedded --in-flight 5 {more}");
         match Options::parse_from(line.split_ascii_whitespace()).mode {

@@ -169,7 +169,7 @@ fn a_constant_delay_is_reproduced() {
 }
 
 #[test]
-fn a_stall_of_a_second_is_reproduced_whole_by_an_open_loop() {
+fn an_open_loop_measures_a_one_second_stall() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, STALL);
     let tally = measured(&load, server());
@@ -181,14 +181,14 @@ fn a_stall_of_a_second_is_reproduced_whole_by_an_open_loop() {
 }
 
 #[test]
-fn places_in_flight_do_not_hide_what_waits_for_them() {
+fn latency_includes_the_wait_for_an_in_flight_slot() {
     let one = load(&OPEN.replace("--in-flight 16", "--in-flight 1"));
     let server = || Server::new(MILLI / 2, STALL);
     reproduces(&measured(&one, server()), &truth(&one, server()));
 }
 
 #[test]
-fn a_closed_loop_gets_the_same_stall_wrong() {
+fn a_closed_loop_underreports_a_stall() {
     let open = load(OPEN);
     let closed = load("produce --duration 10s --warm-up 1s");
     let server = || Server::new(MILLI / 2, STALL);
@@ -214,7 +214,7 @@ fn a_closed_loop_gets_the_same_stall_wrong() {
 }
 
 #[test]
-fn records_that_linger_are_measured_from_when_each_was_due() {
+fn lingering_records_are_measured_from_their_scheduled_time() {
     let line =
         "produce --rate 1000 --duration 10s --warm-up 0s --in-flight 16 --batch 100 --linger 4ms";
     let tally = measured(&load(line), Server::new(MILLI, None));
@@ -232,7 +232,7 @@ fn records_that_linger_are_measured_from_when_each_was_due() {
 }
 
 #[test]
-fn a_rate_beyond_the_server_shows_what_it_did_and_a_queue_that_grows() {
+fn overload_reports_the_achieved_rate_and_a_growing_queue() {
     let load = load("produce --rate 4000 --duration 10s --warm-up 0s --in-flight 16");
     let server = || Server::new(MILLI / 2, None);
     let tally = measured(&load, server());

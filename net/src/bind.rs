@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn without_ipv6_there_is_ipv4() {
+    fn binding_falls_back_to_ipv4() {
         let only_v4 = |addr: SocketAddr| match addr {
             SocketAddr::V4(_) => Ok(addr),
             SocketAddr::V6(_) => Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT)),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_client_is_one_at_any_socket() {
+    fn ipv4_mapped_addresses_are_normalized() {
         let plain = |text: &str| plain(text.parse().unwrap()).to_string();
         assert_eq!(plain("[::ffff:127.0.0.1]:9"), "127.0.0.1:9");
         assert_eq!(plain("[::1]:9"), "[::1]:9");

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_inside_of_another_has_its_own_name_meanwhile() {
+    fn a_nested_task_reports_its_own_name() {
         let task_watch = Arc::new(TaskWatch::default());
         install(Arc::clone(&task_watch));
         let seen = Arc::clone(&task_watch);
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn works_have_the_numbers_that_they_are_kept_as() {
+    fn work_discriminants_match_their_indexes() {
         for (at, work) in Work::ALL.iter().enumerate() {
             assert_eq!(*work as usize, at);
         }

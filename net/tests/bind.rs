@@ -52,14 +52,14 @@ fn a_port_of_another_program_is_in_use() {
 }
 
 #[test]
-fn an_address_of_another_machine_is_refused() {
+fn an_address_of_another_machine_is_rejected() {
     let addr = (Ipv4Addr::new(192, 0, 2, 1), 0).into();
     let error = bind_group(addr, shards(1), &SocketOptions::default()).unwrap_err();
     assert!(matches!(error, BindError::NotLocal { .. }), "{error:?}");
 }
 
 #[test]
-fn steering_is_off_where_it_is_not_wanted() {
+fn steering_can_be_disabled() {
     let options = SocketOptions {
         kernel_steering: false,
         ..SocketOptions::default()
@@ -71,7 +71,7 @@ fn steering_is_off_where_it_is_not_wanted() {
 }
 
 #[test]
-fn the_unspecified_ipv6_address_takes_ipv4_too() {
+fn the_unspecified_ipv6_address_accepts_ipv4() {
     if !has_ipv6() {
         return;
     }

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
-fn the_certificate_is_made_once() {
+fn the_certificate_is_generated_once() {
     let dir = tempfile::tempdir().unwrap();
     let first = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let key = fs::metadata(dir.path().join("tls/key.pem")).unwrap();
@@ -29,7 +29,7 @@ fn a_first_start_that_was_interrupted_is_repeated() {
 }
 
 #[test]
-fn own_files_are_served() {
+fn configured_certificate_files_are_used() {
     let dir = tempfile::tempdir().unwrap();
     let made = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let (cert, key) = (
@@ -42,7 +42,7 @@ fn own_files_are_served() {
 }
 
 #[test]
-fn half_a_pair_is_not_replaced() {
+fn an_incomplete_key_pair_is_not_replaced() {
     let dir = tempfile::tempdir().unwrap();
     ServerIdentity::in_data_dir(dir.path()).unwrap();
     fs::remove_file(dir.path().join("tls/key.pem")).unwrap();
@@ -51,7 +51,7 @@ fn half_a_pair_is_not_replaced() {
 }
 
 #[test]
-fn bad_files_are_named() {
+fn bad_files_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     ServerIdentity::in_data_dir(dir.path()).unwrap();
     let other = tempfile::tempdir().unwrap();
@@ -87,7 +87,7 @@ fn bad_files_are_named() {
 }
 
 #[test]
-fn files_are_read_in_the_encodings_that_people_save_them_in() {
+fn files_are_read_in_common_encodings() {
     let dir = tempfile::tempdir().unwrap();
     let made = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let read = |name: &str| fs::read_to_string(dir.path().join("tls").join(name)).unwrap();

@@ -17,7 +17,7 @@ const LONGEST: u16 = millrace_wire::MAX_DATAGRAM_LEN;
 const SEARCH_STEP: u16 = 20;
 
 #[test]
-fn a_hundred_megabytes_come_back_unchanged() {
+fn a_hundred_megabytes_are_echoed_unchanged() {
     let broker = Broker::start(1);
     let addr = broker.addr();
     let trust = broker.trust();
@@ -54,7 +54,7 @@ fn a_hundred_megabytes_come_back_unchanged() {
 }
 
 #[test]
-fn a_stream_of_short_packets_comes_back_unchanged() {
+fn short_packets_are_echoed_unchanged() {
     let broker = Broker::start(1);
     let addr = broker.addr();
     let trust = broker.trust();

@@ -139,7 +139,7 @@ fn one_connection_carries_many_requests() {
 }
 
 #[test]
-fn unsupported_requests_are_refused() {
+fn unsupported_requests_are_rejected() {
     let server = Server::start(HttpLimits::default());
     let end = "host: a\r\nconnection: close\r\n\r\n";
     let answer = server.call(&format!("GET /elsewhere HTTP/1.1\r\n{end}"));
@@ -155,7 +155,7 @@ fn unsupported_requests_are_refused() {
 }
 
 #[test]
-fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
+fn request_bodies_are_limited_by_path_and_length() {
     let server = Server::start(changing());
     let post = |path: &str, len: usize, body: &str| {
         let head = format!("host: a\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n");
@@ -178,7 +178,7 @@ fn bodies_are_taken_below_some_paths_and_up_to_a_length() {
 }
 
 #[test]
-fn a_body_may_be_made_while_it_is_sent() {
+fn a_response_body_can_be_streamed() {
     let server = Server::start(HttpLimits::default());
     let answer = server.call("GET /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(answer.contains("transfer-encoding: chunked"), "{answer}");
@@ -188,7 +188,7 @@ fn a_body_may_be_made_while_it_is_sent() {
 }
 
 #[test]
-fn bad_requests_are_refused() {
+fn bad_requests_are_rejected() {
     let server = Server::start(HttpLimits::default());
     for request in [
         "nonsense\r\n\r\n",
@@ -219,7 +219,7 @@ fn bad_requests_are_refused() {
 }
 
 #[test]
-fn a_client_that_dribbles_its_request_is_cut() {
+fn a_slow_request_times_out() {
     let head_timeout = Duration::from_millis(200);
     let server = Server::start(HttpLimits {
         head_timeout,
@@ -244,7 +244,7 @@ fn a_client_that_dribbles_its_request_is_cut() {
 }
 
 #[test]
-fn a_client_that_is_silent_is_cut() {
+fn an_idle_client_is_disconnected() {
     let idle_timeout = Duration::from_millis(100);
     let limits = HttpLimits {
         idle_timeout,
@@ -255,7 +255,7 @@ fn a_client_that_is_silent_is_cut() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_cut() {
+fn a_client_that_does_not_read_is_disconnected() {
     let idle_timeout = Duration::from_millis(100);
     let limits = HttpLimits {
         connections: 1,

@@ -59,7 +59,7 @@ fn a_connection_over_the_limit_gets_the_reason() {
 }
 
 #[test]
-fn attempts_beyond_the_handshake_limit_are_let_in_later() {
+fn attempts_beyond_the_handshake_limit_are_deferred() {
     let limits = ConnectionLimits {
         handshakes: 2,
         ..ConnectionLimits::default()
@@ -83,7 +83,7 @@ fn attempts_beyond_the_handshake_limit_are_let_in_later() {
 }
 
 #[test]
-fn an_address_must_be_proved_when_many_shake_hands() {
+fn many_handshakes_trigger_address_validation() {
     let broker = broker(ConnectionLimits {
         retry_above: 0,
         ..ConnectionLimits::default()

@@ -146,7 +146,7 @@ fn two_brokers_authenticate_each_other() {
 }
 
 #[test]
-fn a_client_without_a_certificate_is_served_and_is_no_broker() {
+fn a_client_without_a_certificate_is_not_a_peer() {
     let authority = Authority::new("ours");
     let files = authority.broker(broker(2));
     let server = PeerIdentity::from_files(paths(&files), broker(2)).unwrap();
@@ -163,7 +163,7 @@ fn a_client_without_a_certificate_is_served_and_is_no_broker() {
 }
 
 #[test]
-fn another_authoritys_broker_is_refused_by_both() {
+fn a_broker_of_another_ca_is_rejected_by_both_sides() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let called = Called::start(identity(&ours, broker(2)).server().clone());
     // The caller does not trust the server.
@@ -182,7 +182,7 @@ fn another_authoritys_broker_is_refused_by_both() {
 }
 
 #[test]
-fn a_broker_that_signed_for_itself_is_no_peer() {
+fn a_self_signed_broker_is_not_a_peer() {
     let authority = Authority::new("ours");
     let alone = tempfile::tempdir().unwrap();
     let called = Called::start(ServerIdentity::in_data_dir(alone.path()).unwrap());
@@ -191,7 +191,7 @@ fn a_broker_that_signed_for_itself_is_no_peer() {
 }
 
 #[test]
-fn a_peer_with_another_broker_or_cluster_id_is_refused() {
+fn a_peer_with_another_broker_or_cluster_id_is_rejected() {
     let authority = Authority::new("ours");
     let called = Called::start(identity(&authority, broker(2)).server().clone());
     let caller = identity(&authority, broker(1));
@@ -206,7 +206,7 @@ fn a_peer_with_another_broker_or_cluster_id_is_refused() {
 }
 
 #[test]
-fn a_caller_of_another_cluster_is_known_as_such() {
+fn a_caller_from_another_cluster_is_identified() {
     let authority = Authority::new("signs for two");
     let called = Called::start(identity(&authority, broker(2)).server().clone());
     let foreign = PeerName {
@@ -218,7 +218,7 @@ fn a_caller_of_another_cluster_is_known_as_such() {
 }
 
 #[test]
-fn an_expired_certificate_is_refused() {
+fn an_expired_certificate_is_rejected() {
     let authority = Authority::new("ours");
     let old = authority.issue(&[broker(2)], Until::LongAgo);
     let server = ServerIdentity::from_files(&old.certificate, &old.key).unwrap();
@@ -228,7 +228,7 @@ fn an_expired_certificate_is_refused() {
 }
 
 #[test]
-fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
+fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let refused = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
     let mut foreign = theirs.broker(broker(1));
@@ -267,7 +267,7 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
 }
 
 #[test]
-fn an_exchanged_certificate_counts_from_the_next_connection_on() {
+fn a_replaced_certificate_applies_to_new_connections() {
     let (old, new) = (Authority::new("old"), Authority::new("new"));
     let own = identity(&old, broker(2));
     let called = Called::start(own.server().clone());

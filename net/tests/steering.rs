@@ -39,7 +39,7 @@ fn talk_to_all_shards(broker: &Broker) -> Vec<Counts> {
 }
 
 #[test]
-fn the_kernel_places_every_datagram() {
+fn the_kernel_steers_every_datagram() {
     let broker = Broker::start(SHARDS);
     for (shard, counts) in talk_to_all_shards(&broker).iter().enumerate() {
         assert_eq!(
@@ -57,7 +57,7 @@ fn the_kernel_places_every_datagram() {
 }
 
 #[test]
-fn forwarding_carries_what_the_kernel_does_not_place() {
+fn unsteered_datagrams_are_forwarded() {
     let socket = SocketOptions {
         kernel_steering: false,
         ..SocketOptions::default()

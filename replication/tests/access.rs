@@ -87,7 +87,7 @@ fn removing_one_of_three_rules_leaves_two() {
 }
 
 #[test]
-fn rules_are_exchanged_in_one_step() {
+fn acls_are_replaced_atomically() {
     let mut cluster = cluster(ACCESS_CONTROL);
     let [old, new, kept] = ["old", "new", "kept"].map(|name| acl(name, Permission::Allow));
     change(
@@ -115,7 +115,7 @@ fn rules_are_exchanged_in_one_step() {
 }
 
 #[test]
-fn a_request_with_one_impossible_rule_changes_nothing() {
+fn a_request_with_one_invalid_acl_changes_nothing() {
     let mut cluster = cluster(ACCESS_CONTROL);
     let untyped = Acl {
         principal: "alice".to_owned(),
@@ -130,7 +130,7 @@ fn a_request_with_one_impossible_rule_changes_nothing() {
 }
 
 #[test]
-fn there_are_so_many_rules_and_not_more() {
+fn the_acl_count_is_limited() {
     let mut cluster = cluster(ACCESS_CONTROL);
     let named = |number: usize| acl(&format!("{number}"), Permission::Allow);
     let all = (0..MAX_ACLS).map(named).collect();
@@ -162,7 +162,7 @@ fn there_are_so_many_rules_and_not_more() {
 }
 
 #[test]
-fn a_user_has_a_password_for_each_mechanism_until_the_last_is_gone() {
+fn a_user_exists_until_its_last_credential_is_deleted() {
     let mut cluster = cluster(ACCESS_CONTROL);
     let mut alter = |changes: &[(ScramMechanism, Option<ScramCredential>)]| {
         let changes = changes.iter().cloned();
@@ -195,7 +195,7 @@ fn a_user_has_a_password_for_each_mechanism_until_the_last_is_gone() {
 }
 
 #[test]
-fn passwords_have_no_text() {
+fn passwords_are_redacted() {
     let command = Command::AlterUser {
         name: "alice".to_owned(),
         changes: vec![CredentialChange {
@@ -211,7 +211,7 @@ fn passwords_have_no_text() {
 }
 
 #[test]
-fn quotas_come_and_go_by_key() {
+fn quotas_are_set_and_removed_by_key() {
     let mut cluster = cluster(ACCESS_CONTROL);
     let entity = QuotaEntity::User(EntityName::Default);
     let mut alter = |key: &str, amount: Option<f64>| {

@@ -140,7 +140,7 @@ fn messages() -> Vec<(&'static str, Message)> {
 }
 
 #[test]
-fn messages_are_as_they_were() {
+fn messages_match_golden_bytes() {
     let mut found: Vec<(&str, Vec<u8>)> = Vec::new();
     for (name, message) in messages() {
         let bytes = message.to_bytes();
@@ -161,7 +161,7 @@ fn messages_are_as_they_were() {
 }
 
 #[test]
-fn other_messages_are_refused() {
+fn other_messages_are_rejected() {
     let good = messages()[4].1.to_bytes();
     let changed = |at: usize, byte: u8| {
         let mut bytes = good.to_vec();
@@ -604,7 +604,7 @@ fn guarded() -> Cluster {
 }
 
 #[test]
-fn commands_and_snapshots_are_as_they_were() {
+fn commands_and_snapshots_match_golden_bytes() {
     let mut found: Vec<(&str, Vec<u8>)> = Vec::new();
     for (name, command) in commands() {
         let bytes = command.to_bytes();
@@ -804,7 +804,7 @@ fn standalone_data_continues_in_the_next_epoch() {
 }
 
 #[test]
-fn a_damaged_command_or_snapshot_is_refused() {
+fn a_damaged_command_or_snapshot_is_rejected() {
     let snapshot = cluster().to_snapshot();
     assert_eq!(Command::from_bytes(&snapshot), Err(CommandError::Magic));
     let mut later = snapshot.clone();

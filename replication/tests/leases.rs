@@ -88,7 +88,7 @@ impl Pair {
 }
 
 #[test]
-fn a_broker_serves_when_it_has_caught_up_and_until_it_is_silent() {
+fn a_broker_serves_from_catch_up_until_its_session_expires() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let early = Heartbeat {

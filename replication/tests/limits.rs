@@ -77,7 +77,7 @@ fn throttle(number: u32, entries: usize) -> ClusterRequest {
 }
 
 #[test]
-fn limits_of_an_earlier_release_apply_and_the_refusal_names_a_command() {
+fn limits_of_an_earlier_release_apply_and_the_rejection_names_a_command() {
     let mut state = cluster(FOUNDING_LEVEL, TRANSACTIONS);
     for number in 0..10_000 {
         request(&mut state, create(number, 1)).unwrap();
@@ -106,7 +106,7 @@ fn limits_of_an_earlier_release_apply_and_the_refusal_names_a_command() {
 }
 
 #[test]
-fn only_the_higher_level_writes_versions_that_earlier_releases_refuse() {
+fn only_the_higher_level_writes_versions_that_earlier_releases_reject() {
     let command = Command::DeleteTopic { id: id(0) };
     assert_eq!(command.to_bytes_at(TRANSACTIONS), command.to_bytes());
     let later = command.to_bytes_at(LARGE_METADATA);

@@ -203,7 +203,7 @@ fn only_serving_reachable_caught_up_brokers_are_chosen() {
 }
 
 #[test]
-fn a_rack_of_its_own_comes_before_a_low_number() {
+fn rack_diversity_takes_precedence_over_broker_id() {
     let mut leader = Leader::new(&[1], &[]);
     for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
         leader.register(id, Some(rack));
@@ -228,7 +228,7 @@ fn a_decommissioned_voter_is_replaced_and_then_removed() {
 }
 
 #[test]
-fn a_leader_that_is_decommissioned_goes_last_and_hands_over_first() {
+fn a_decommissioned_leader_resigns_and_is_removed_last() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     leader.cordon(1, true);
     leader.cordon(3, true);
@@ -240,7 +240,7 @@ fn a_leader_that_is_decommissioned_goes_last_and_hands_over_first() {
 }
 
 #[test]
-fn the_last_voter_does_not_go() {
+fn the_last_voter_is_not_removed() {
     let mut leader = Leader::new(&[1], &[]);
     leader.cordon(1, true);
     assert_eq!(leader.settle(), []);
@@ -273,7 +273,7 @@ fn a_decommissioned_voter_leaves_even_without_a_replacement() {
 }
 
 #[test]
-fn a_silent_voter_is_replaced_after_a_long_time_only() {
+fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
     let settings = VoterSettings::default();
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     leader.fence(2);
@@ -335,7 +335,7 @@ fn no_step_is_taken_during_a_change_or_by_a_non_leader() {
 }
 
 #[test]
-fn people_add_and_remove_voters() {
+fn operators_add_and_remove_voters() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     assert_eq!(leader.call(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
     leader.carry_out(MembershipChange::Promote(BrokerId(4)));
@@ -370,7 +370,7 @@ fn invalid_operator_requests_get_specific_errors() {
 }
 
 #[test]
-fn every_history_of_decommissions_ends_with_voters_that_stay() {
+fn decommissioning_converges_to_stable_voters() {
     for seed in 0..300 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut leader = Leader::new(&[1, 2, 3], &[4, 5, 6]);

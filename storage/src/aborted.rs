@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn those_of_a_range_end_behind_its_start_and_begin_before_its_end() {
+    fn a_range_returns_overlapping_aborted_transactions() {
         let segment = segment();
         let within = |from, to| {
             let range = Offset(from)..Offset(to);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rolled_back_abort_is_forgotten() {
+    fn a_rolled_back_abort_is_removed() {
         let mut segment = segment();
         segment.truncate(Offset(30));
         assert_eq!((segment.len(), segment.open_from()), (1, None));

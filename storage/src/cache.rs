@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_found_in_its_stretch() {
+    fn a_block_is_found_by_its_range() {
         let cache = cache();
         load(&cache, 2..5);
         load(&cache, 7..8);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_one_reader_has_passed_little_is_kept() {
+    fn blocks_read_once_are_evicted_early() {
         let cache = cache();
         let shared = load(&cache, 0..1);
         cache.passed(&shared);

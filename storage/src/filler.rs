@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn every_length_that_a_damage_can_have_is_passed() {
+    fn filler_covers_every_damage_length() {
         for len in (128..1024).step_by(FRAME_ALIGN) {
             pass(len, 7..8, false);
             pass(len + 64, 7..107, true);

@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_byte_is_noticed() {
+    fn any_flipped_byte_is_detected() {
         let (footer, trailer) = (footer().encode(SEED), trailer().encode(SEED));
         for at in 0..BLOCK_LEN {
             let (mut f, mut t) = (footer.clone(), trailer.clone());
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn other_logs_segments_and_files_are_refused() {
+    fn other_logs_segments_and_files_are_rejected() {
         let bytes = trailer().encode(SEED);
         assert!(Trailer::decode(&bytes, SEED + 1, Offset(5), 3 * 4096).is_err());
         assert!(Trailer::decode(&bytes, SEED, Offset(6), 3 * 4096).is_err());

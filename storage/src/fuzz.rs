@@ -136,7 +136,7 @@ mod tests {
 
     /// Runs every body briefly on random bytes, with and without a valid checksum.
     #[test]
-    fn noise() {
+    fn random_input_never_panics() {
         let mut rng = fastrand::Rng::with_seed(1);
         for round in 0..20_000 {
             let len = if round % 50 == 0 {

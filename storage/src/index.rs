@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_ends_where_what_is_written_does() {
+    fn a_block_ends_at_the_written_position() {
         let (index, end) = filled(&[1, 2, 3, 4, 5]);
         let written = Position((128 + 64) << 10);
         assert!(written < end);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_lead_to_the_first_block_that_may_hold_them() {
+    fn timestamp_lookup_finds_the_first_candidate_block() {
         let (index, _) = filled(&[5, 9, 3, 4, 20]);
         assert_eq!(
             index.first_with_timestamp(Offset(0), Timestamp(9)),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_forgets_what_begins_at_or_behind_the_end() {
+    fn truncation_removes_entries_at_or_after_the_end() {
         let (mut index, _) = filled(&[1, 2, 3, 4, 5]);
         index.truncate(Position(128 << 10));
         assert_eq!(index.entries().len(), 1);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_out_of_order_are_refused() {
+    fn entries_out_of_order_are_rejected() {
         let entry = |offset, position| IndexEntry {
             offset: Offset(offset),
             position: Position(position),

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_one_used_longest_ago_goes() {
+    fn the_least_recently_used_entry_is_evicted() {
         let mut lru = Lru::new(3);
         (1..=3).for_each(|n| lru.insert(n, n * 10, 1));
         assert_eq!(lru.find(&1), Some(10));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_count_and_the_too_heavy_is_not_kept() {
+    fn entries_are_weighted_and_oversized_ones_are_not_cached() {
         let mut lru = Lru::new(10);
         lru.insert(1, 'a', 6);
         lru.insert(1, 'b', 7);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_has_fallen_is_reached_bit_by_bit() {
+    fn a_lowered_limit_is_reached_gradually() {
         let mut lru = Lru::new(10);
         (1..=10).for_each(|n| lru.insert(n, n, 1));
         lru.set_limit(4);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_at_the_floor_is_no_use() {
+    fn floor_does_not_update_recency() {
         let mut lru = Lru::new(2);
         lru.insert(10, 'a', 1);
         lru.insert(20, 'b', 1);

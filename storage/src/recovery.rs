@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_segment() {
+    fn recovery_of_the_last_segment() {
         assert_eq!(last(Stop::EndOfFile, false, false), Decision::Keep);
         assert_eq!(last(Stop::Zeros, false, false), Decision::Keep);
         assert_eq!(last(Stop::Zeros, true, false), Decision::Cut);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inner_segment_is_whole_or_damaged() {
+    fn an_inner_segment_is_intact_or_damaged() {
         assert_eq!(inner(10), Decision::Reseal);
         assert_eq!(inner(9), Decision::Refuse);
         assert_eq!(inner(11), Decision::Refuse);

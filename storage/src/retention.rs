@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn age() {
+    fn segments_expire_by_age() {
         assert_eq!(evaluate(None, None, 0, 1_000_000), (0, false));
         assert_eq!(evaluate(Some(10), None, 0, 15), (0, false));
         assert_eq!(evaluate(Some(10), None, 0, 16), (1, false));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_start() {
+    fn segments_expire_by_log_start_offset() {
         assert_eq!(evaluate(None, None, 9, 0), (0, false));
         assert_eq!(evaluate(None, None, 10, 0), (1, false));
         assert_eq!(evaluate(None, None, 30, 0), (2, false));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn why() {
+    fn expiry_reports_its_reason() {
         let settings = TopicSettings {
             retention_ms: Some(10),
             retention_bytes: Some(200),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_only_compacted_loses_what_is_below_its_start() {
+    fn a_compact_only_log_deletes_segments_below_its_start() {
         let evaluate = |cleanup_policy| {
             let settings = TopicSettings {
                 cleanup_policy,
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_segment_protects_those_behind_it() {
+    fn an_unexpired_segment_retains_later_segments() {
         let settings = TopicSettings {
             retention_ms: Some(10),
             ..TopicSettings::default()

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_reader_makes_it_grow_as_far_as_there_is_memory() {
+    fn rereads_grow_the_scan_cache_up_to_its_limit() {
         let mut part = ScannedPart::of(800);
         (0..10).for_each(|at| part.went(key(at * 4), 4));
         assert!(!part.loaded(key(40), 50), "it was never there");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_history_is_forgotten_before_it_is_read_again() {
+    fn eviction_history_is_bounded() {
         let mut part = ScannedPart::of(800);
         part.set_limit(1 << 30);
         for _ in 0..2 {

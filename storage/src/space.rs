@@ -255,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn a_write_or_none_prepares_nothing() {
+    fn a_single_write_triggers_no_preallocation() {
         assert_eq!(after(0, 4096).plan(SEGMENT), None);
         assert_eq!(after(1, 4096).plan(SEGMENT), None);
     }
 
     #[test]
-    fn a_few_small_writes_reserve_as_much_as_there_is() {
+    fn a_few_small_writes_double_the_allocated_space() {
         let from = Position(6 * 4096);
         let to = from.plus(6 * 4096);
         let plan = after(6, 4096).plan(SEGMENT);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_come_a_little_at_a_time_and_further_ahead_in_a_longer_segment() {
+    fn zeroing_is_incremental_and_scales_with_the_segment() {
         let (mut space, mut ahead, mut reserved) = (Space::default(), Vec::new(), 0);
         for n in 0..8192 {
             let at = Position(n * 4096);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_writes_have_more_zeroed_at_once() {
+    fn larger_writes_increase_the_zeroing_step() {
         let plan = after(8, 40 << 10).plan(SEGMENT);
         let Some(Prepare::Zero { from, to, .. }) = plan else {
             panic!("zeroing is due");
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_that_reaches_into_the_zeros_is_in_the_way() {
+    fn only_an_overlapping_write_conflicts_with_zeroing() {
         let mut space = after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();
         space.begin(plan);
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_under_way_is_not_zeroed() {
+    fn an_in_flight_write_is_not_zeroed() {
         let mut space = after(8, 4096);
         let at = Position(8 * 4096);
         space.claim(at, 4096);
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "a write must not start in a range that is being preallocated")]
-    fn a_write_into_what_is_being_zeroed_is_a_defect() {
+    fn a_write_into_a_range_being_zeroed_panics() {
         let mut space = after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();
         space.begin(plan);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_zeroed_for_what_a_journal_had() {
+    fn journaled_writes_do_not_trigger_zeroing() {
         let mut space = after(8, 4096);
         space.set_background(true);
         for _ in 0..ZERO_AFTER_WRITES {
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_at_rest_prepares_nothing_until_it_is_busy_again() {
+    fn an_idle_log_does_not_preallocate() {
         let mut space = after(8, 4096);
         space.rest();
         assert_eq!(space.plan(SEGMENT), None);

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn rot_in_one_copy_costs_nothing() {
+    fn corruption_of_one_copy_is_tolerated() {
         let bytes = file().encode(SEED);
         for at in 0..bytes.len() {
             let mut rotten = bytes.clone();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_version_is_not_taken_for_another() {
+    fn a_corrupt_version_is_not_read_as_another_version() {
         let tier = |is_held| StoredTier {
             evicted_to: Offset(9),
             precompacted_end: Offset::ZERO,
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn another_log_or_too_little_is_refused() {
+    fn a_wrong_log_id_or_short_input_is_rejected() {
         let bytes = file().encode(SEED);
         assert!(StartFile::decode(&bytes, SEED + 1).is_err());
         for len in [0, 1, 7, 47, 60] {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_under_way_is_kept() {
+    fn a_pending_truncation_is_persisted() {
         let file = StartFile {
             truncate_to: Some(Offset(3)),
             ..StartFile::default()

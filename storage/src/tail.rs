@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_falls_takes_the_oldest_pages_that_are_written() {
+    fn a_lowered_limit_evicts_the_oldest_written_pages() {
         let pool = pool(200);
         let (written, waiting) = (pool.tail(Offset(200)), pool.tail(Offset(0)));
         push(&pool, &waiting, 0..40, BLOCK_LEN);

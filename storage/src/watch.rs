@@ -166,7 +166,7 @@ mod tests {
     use crate::disk::memory::executor::{LocalTasks, yield_now};
 
     #[test]
-    fn a_change_before_the_first_poll_counts() {
+    fn a_change_before_the_first_poll_is_observed() {
         let (tasks, watch) = (LocalTasks::new(1), Rc::new(Watch::default()));
         let changed = watch.changed();
         watch.notify();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_passes_the_gate() {
+    fn the_gate_is_mutually_exclusive() {
         let tasks = LocalTasks::new(2);
         let (gate, inside) = (Rc::new(Gate::default()), Rc::new(Cell::new(0)));
         let done = Rc::new(Cell::new(0));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_waiter_leaves_nothing_behind() {
+    fn a_dropped_waiter_is_unregistered() {
         let (tasks, watch) = (LocalTasks::new(3), Rc::new(Watch::default()));
         let changed = watch.changed();
         tasks.spawn(changed);

@@ -116,7 +116,7 @@ fn sealed_end(machine: &Machine) -> u64 {
 }
 
 #[test]
-fn the_newest_record_of_each_key_stays_where_it_was() {
+fn the_latest_record_of_each_key_keeps_its_offset() {
     let mut machine = Machine::new(1, compacted());
     let (log, _) = machine.open();
     fill(&machine, &log, 200);
@@ -177,7 +177,7 @@ fn keys_that_exceed_memory_are_left_for_the_next_pass() {
 }
 
 #[test]
-fn the_mark_of_a_deletion_stays_its_time_and_not_longer() {
+fn tombstones_expire_after_delete_retention() {
     let machine = Machine::new(3, compacted());
     let (log, _) = machine.open();
     append(&machine, &log, &[(7, Some(0)), (8, Some(1))]);
@@ -209,7 +209,7 @@ fn fill_others(machine: &Machine, log: &Log<MemoryDisk>) {
 }
 
 #[test]
-fn readers_go_on_while_segments_are_replaced() {
+fn readers_continue_while_segments_are_replaced() {
     for seed in 0..60 {
         let machine = Machine::new(seed, compacted());
         let (log, _) = machine.open();
@@ -242,7 +242,7 @@ fn readers_go_on_while_segments_are_replaced() {
 }
 
 #[test]
-fn power_goes_at_any_io_point_of_a_compaction() {
+fn power_loss_at_any_io_point_of_a_compaction() {
     let prepared = || {
         let machine = Machine::new(5, compacted());
         let (log, _) = machine.open();
@@ -307,7 +307,7 @@ fn newest_values(records: &BTreeMap<u64, Written>) -> BTreeMap<u64, (u64, Option
 }
 
 #[test]
-fn a_follower_goes_on_wherever_it_ends_and_knows_the_producers() {
+fn a_follower_resumes_at_any_offset_with_producer_state() {
     let leader = Machine::new(6, compacted());
     let (log, _) = leader.open();
     for batch in 0..200 {
@@ -361,7 +361,7 @@ fn copy(machine: &Machine, log: &Log<MemoryDisk>, from: u64, below: u64) -> Vec<
 }
 
 #[test]
-fn damage_ends_a_pass_and_harms_nothing() {
+fn damage_aborts_a_pass_safely() {
     let mut machine = Machine::new(8, compacted());
     let (log, _) = machine.open();
     fill(&machine, &log, 200);
@@ -382,7 +382,7 @@ fn damage_ends_a_pass_and_harms_nothing() {
 }
 
 #[test]
-fn a_truncation_breaks_a_pass_off_and_cuts_where_a_frame_begins() {
+fn truncation_aborts_a_pass_and_ends_at_a_frame_boundary() {
     for seed in 0..40 {
         let mut machine = Machine::new(seed, compacted());
         let (log, _) = machine.open();
@@ -413,7 +413,7 @@ fn a_truncation_breaks_a_pass_off_and_cuts_where_a_frame_begins() {
 /// Flips one bit in every third byte of every file of a compacted log. Returned data must be
 /// correct, and missing data must be reported.
 #[test]
-fn any_rotten_byte_of_a_compacted_log_is_noticed() {
+fn any_corrupt_byte_of_a_compacted_log_is_detected() {
     let machine = Machine::new(9, compacted());
     let (log, _) = machine.open();
     fill(&machine, &log, 60);

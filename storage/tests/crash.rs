@@ -115,17 +115,17 @@ fn crash_everywhere(caching: bool, step: u64) {
 }
 
 #[test]
-fn power_goes_at_any_io_point() {
+fn power_loss_at_any_io_point() {
     crash_everywhere(false, 1);
 }
 
 #[test]
-fn power_goes_at_any_io_point_with_cached_writes() {
+fn power_loss_at_any_io_point_with_cached_writes() {
     crash_everywhere(true, 2);
 }
 
 #[test]
-fn power_goes_again_during_recovery() {
+fn power_loss_again_during_recovery() {
     for seed in 0..150 {
         let disk = MemoryDisk::new(seed);
         disk.crash_after(200 + seed * 3);
@@ -148,7 +148,7 @@ fn power_goes_again_during_recovery() {
 }
 
 #[test]
-fn power_goes_during_truncation() {
+fn power_loss_during_truncation() {
     for point in 0..120 {
         let machine = Machine::new(3, small());
         let (log, _) = machine.open();
@@ -173,7 +173,7 @@ fn power_goes_during_truncation() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_heals() {
+fn a_full_disk_rejects_writes_and_recovers() {
     for capacity in (30..60).map(|n| n * 1024) {
         let mut machine = Machine::new(
             4,
@@ -216,7 +216,7 @@ fn a_full_disk_refuses_and_heals() {
 }
 
 #[test]
-fn a_full_disk_keeps_what_was_acknowledged_from_memory() {
+fn a_full_disk_keeps_acknowledged_cached_records() {
     let settings = TopicSettings {
         write_caching: true,
         ..small()
@@ -276,7 +276,7 @@ fn a_failed_write_latches_until_restart() {
 /// data must be reported, except in the last write, whose loss is indistinguishable from a write
 /// that never happened.
 #[test]
-fn any_rotten_byte_is_noticed() {
+fn any_corrupt_byte_is_detected() {
     let settings = TopicSettings {
         segment_bytes: 5 << 10,
         ..small()

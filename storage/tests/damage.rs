@@ -50,7 +50,7 @@ fn check(machine: &Machine, log: &MemoryLog, lost: &[Lost], end: u64) {
 }
 
 #[test]
-fn the_last_segment_loses_one_batch_and_goes_on() {
+fn the_last_segment_loses_one_batch_and_continues() {
     for (magic, nth, lost_records) in [
         (b"MRF1", 3, FRAME),
         // Corrupt a write header. The frame after it is intact.
@@ -84,7 +84,7 @@ fn the_last_segment_loses_one_batch_and_goes_on() {
 }
 
 #[test]
-fn a_reader_finds_damage_in_a_sealed_segment_and_what_is_behind_it_stays() {
+fn damage_in_a_sealed_segment_preserves_later_records() {
     let mut machine = Machine::new(2, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -162,7 +162,7 @@ fn damage_is_skipped_up_to_the_offset_of_an_unfinished_truncation() {
 }
 
 #[test]
-fn a_missing_segment_costs_what_was_in_it() {
+fn a_missing_segment_loses_only_its_records() {
     let mut machine = Machine::new(3, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -184,7 +184,7 @@ fn a_missing_segment_costs_what_was_in_it() {
 }
 
 #[test]
-fn a_zeroed_stretch_over_several_writes_is_one_loss() {
+fn a_zeroed_range_over_several_writes_is_one_loss() {
     let mut machine = Machine::new(4, TopicSettings::default());
     let (log, _) = machine.open();
     machine.fill(&log, 50);
@@ -203,7 +203,7 @@ fn a_zeroed_stretch_over_several_writes_is_one_loss() {
 }
 
 #[test]
-fn a_crash_while_it_is_skipped_costs_no_more() {
+fn a_crash_while_skipping_damage_loses_no_more_records() {
     for point in 0..60 {
         let mut machine = Machine::new(5, small());
         let (log, _) = machine.open();
@@ -270,7 +270,7 @@ fn replicated_records_are_truncated_to_be_copied_again() {
 }
 
 #[test]
-fn records_deleted_from_the_middle_of_a_segment_are_there_for_replicas_only() {
+fn records_deleted_mid_segment_are_readable_only_by_replicas() {
     let machine = Machine::new(8, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -317,7 +317,7 @@ fn frames(machine: &Machine) -> Vec<Stored> {
 
 /// Bit flips lose only the batches that contain them, and never alter a returned record.
 #[test]
-fn random_damage_costs_the_batches_that_it_hits() {
+fn random_damage_loses_only_affected_batches() {
     for seed in 0..150 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let settings = match seed % 3 {
@@ -377,7 +377,7 @@ fn random_damage_costs_the_batches_that_it_hits() {
 }
 
 #[test]
-fn cutting_the_only_segment_keeps_the_producers_of_deleted_ones() {
+fn truncating_the_only_segment_keeps_earlier_producer_state() {
     let mut machine = Machine::new(7, small());
     let (log, _) = machine.open();
     log.append(now(), &[frame(0, Some(stamp(0, 0)))]).unwrap();

@@ -48,7 +48,7 @@ fn scan(machine: &Machine, log: &Log<MemoryDisk>, step: usize) -> (Vec<u8>, u64)
 }
 
 #[test]
-fn a_scan_finds_everything_however_much_it_reads_at_a_time() {
+fn a_scan_is_complete_with_any_read_size() {
     let (machine, log) = long_log();
     for step in [1_000, 100_000, 10_000_000] {
         let (bytes, _) = scan(&machine, &log, step);
@@ -88,7 +88,7 @@ fn reread_data_is_cached_if_memory_allows() {
 }
 
 #[test]
-fn damage_is_met_where_it_is_and_not_before() {
+fn damage_is_reported_only_when_reached() {
     let (machine, log) = long_log();
     let files = machine.disk.files(&PathBuf::from("/data/logs"));
     let is_first = |path: &PathBuf| path.ends_with(format!("{:020}.log", 0));

@@ -117,7 +117,7 @@ fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
 }
 
 #[test]
-fn a_full_journal_leaves_the_logs_to_themselves() {
+fn a_full_journal_falls_back_to_direct_writes() {
     let machine = Machine::new(4, small());
     let log = journaled(&machine);
     let mut journaled = 0;
@@ -190,7 +190,7 @@ fn a_log_with_an_unknown_generation_is_not_shortened() {
 }
 
 #[test]
-fn a_write_that_failed_takes_no_place_of_a_later_one() {
+fn a_failed_write_does_not_replace_a_later_write() {
     for seed in 0..60 {
         let machine = Machine::new(seed, small());
         let log = journaled(&machine);
@@ -271,7 +271,7 @@ fn a_drained_journal_is_empty_and_its_logs_need_none() {
 }
 
 #[test]
-fn a_crash_at_each_point_of_a_draining_changes_nothing() {
+fn a_crash_during_a_drain_loses_nothing() {
     let machine = Machine::new(11, small());
     let log = journaled(&machine);
     for _ in 0..4 {
@@ -297,7 +297,7 @@ fn a_crash_at_each_point_of_a_draining_changes_nothing() {
 }
 
 #[test]
-fn a_journal_that_is_drained_makes_no_directory_of_a_removed_log() {
+fn draining_does_not_recreate_a_removed_log() {
     let machine = Machine::new(13, small());
     let log = journaled(&machine);
     journal(&machine, &log);
@@ -360,7 +360,7 @@ fn statistics_show_journal_contents_and_their_owners() {
 }
 
 #[test]
-fn a_closed_journal_is_found_empty_and_goes_on() {
+fn a_closed_journal_reopens_empty() {
     for seed in 0..40 {
         let machine = Machine::new(seed, small());
         let log = journaled(&machine);
@@ -413,7 +413,7 @@ fn a_journal_waiter_learns_when_to_write_directly() {
 }
 
 #[test]
-fn a_log_that_had_a_journal_before_joins_one_that_is_made_later() {
+fn a_previously_journaled_log_joins_a_new_journal() {
     let machine = Machine::new(22, small());
     let log = journaled(&machine);
     journal(&machine, &log);
@@ -522,7 +522,7 @@ fn pass_through(machine: &Machine, log: &Log<MemoryDisk>) -> bool {
 }
 
 #[test]
-fn a_broken_log_keeps_no_chunk_from_the_others() {
+fn a_failed_log_does_not_pin_journal_chunks() {
     let machine = Machine::new(23, small());
     let log = journaled(&machine);
     journal(&machine, &log);
@@ -542,7 +542,7 @@ fn a_broken_log_keeps_no_chunk_from_the_others() {
 }
 
 #[test]
-fn a_crash_while_runs_are_carried_keeps_no_chunk_from_the_others() {
+fn a_crash_while_relocating_runs_does_not_pin_chunks() {
     let machine = Machine::new(29, small());
     journal(&machine, &journaled(&machine));
     let machine = after_crash(&machine, 30);
@@ -565,7 +565,7 @@ fn a_crash_while_runs_are_carried_keeps_no_chunk_from_the_others() {
 }
 
 #[test]
-fn a_log_that_was_removed_is_carried_until_its_owner_knows() {
+fn runs_of_a_removed_log_are_kept_until_released() {
     let machine = Machine::new(25, small());
     let log = journaled(&machine);
     journal(&machine, &log);
@@ -586,7 +586,7 @@ fn a_log_that_was_removed_is_carried_until_its_owner_knows() {
 }
 
 #[test]
-fn replicas_get_what_is_on_its_way_into_the_journal() {
+fn records_are_replicated_during_the_journal_write() {
     for fails in [false, true] {
         let machine = Machine::new(27, small());
         let log = journaled(&machine);

@@ -123,7 +123,7 @@ fn reads_begin_at_the_frame_and_end_below_the_bound() {
 }
 
 #[test]
-fn refusals_leave_no_trace() {
+fn rejected_appends_have_no_side_effects() {
     let machine = Machine::new(5, small());
     let (log, _) = machine.open();
     let good = frame(0, None);
@@ -175,7 +175,7 @@ fn a_repeated_batch_is_recognised_also_after_a_restart() {
 }
 
 #[test]
-fn timestamps_lead_to_the_record() {
+fn records_are_found_by_timestamp() {
     let mut machine = Machine::new(7, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -198,7 +198,7 @@ fn timestamps_lead_to_the_record() {
 }
 
 #[test]
-fn blocks_lead_back_to_the_start_without_a_gap() {
+fn blocks_are_contiguous_back_to_the_log_start() {
     let mut machine = Machine::new(17, small());
     let (log, _) = machine.open();
     machine.fill(&log, 200);
@@ -225,7 +225,7 @@ fn blocks_lead_back_to_the_start_without_a_gap() {
 }
 
 #[test]
-fn the_log_start_moves_and_stays() {
+fn the_log_start_offset_advances_and_persists() {
     let mut machine = Machine::new(8, small());
     let (log, _) = machine.open();
     machine.fill(&log, 100);
@@ -249,7 +249,7 @@ fn the_log_start_moves_and_stays() {
 }
 
 #[test]
-fn retention_removes_all_and_the_offsets_go_on() {
+fn offsets_continue_after_retention_removes_all_segments() {
     let settings = TopicSettings {
         retention_ms: Some(1000),
         ..small()
@@ -277,7 +277,7 @@ fn retention_removes_all_and_the_offsets_go_on() {
 }
 
 #[test]
-fn recycled_files_serve_again() {
+fn recycled_files_are_reused() {
     let settings = TopicSettings {
         retention_bytes: Some(32 << 10),
         ..small()
@@ -318,7 +318,7 @@ fn segments_beyond_retention_are_due_at_once() {
 }
 
 #[test]
-fn truncation_takes_whole_frames_and_segments_away() {
+fn truncation_removes_whole_frames_and_segments() {
     for (to, left) in [(995, 990), (500, 500), (15, 10), (0, 0), (1000, 1000)] {
         let mut machine = Machine::new(11, small());
         let (log, _) = machine.open();
@@ -450,7 +450,7 @@ fn epochs_record_where_each_incarnation_ended() {
 }
 
 #[test]
-fn an_idle_log_gives_its_memory_back_and_reads_from_files() {
+fn an_idle_log_releases_memory_and_reads_from_files() {
     let machine = Machine::new(15, small());
     let (log, _) = machine.open();
     machine.fill(&log, 20);
@@ -482,7 +482,7 @@ fn an_idle_log_keeps_its_tail_while_there_is_memory_to_spare() {
 }
 
 #[test]
-fn batches_without_frames_are_appended_beside_frames_and_read_back_the_same() {
+fn unframed_batches_round_trip_alongside_frames() {
     let mut machine = Machine::new(40, small());
     let (log, _) = machine.open();
     for n in 0..200 {
@@ -524,7 +524,7 @@ fn batches_without_frames_are_appended_beside_frames_and_read_back_the_same() {
 }
 
 #[test]
-fn a_batch_that_is_sent_again_is_recognised_and_one_that_is_refused_leaves_no_trace() {
+fn duplicates_are_detected_and_rejections_have_no_side_effects() {
     let machine = Machine::new(41, small());
     let (log, _) = machine.open();
     let first = batch(0, Some(stamp(0, 0)));

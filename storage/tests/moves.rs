@@ -253,7 +253,7 @@ fn deletions_and_truncations_during_the_copy_reach_the_target() {
 }
 
 #[test]
-fn a_writer_that_never_rests_does_not_block_the_move() {
+fn a_continuous_writer_does_not_block_the_move() {
     let (machine, broker) = filled(1, small());
     let (log, writer) = (broker.log.clone(), broker.clone());
     machine.tasks.spawn(async move {

@@ -35,7 +35,7 @@ fn with_caching() -> TopicSettings {
 /// A truncation is interrupted by a process exit and completed after the restart. A later power
 /// loss or a corrupt copy of log-start must not repeat it.
 #[test]
-fn a_truncation_that_was_taken_back_stays_taken_back() {
+fn a_cancelled_truncation_is_not_reapplied() {
     for point in 0..90 {
         let machine = Machine::new(3, small());
         let (log, _) = machine.open();
@@ -67,7 +67,7 @@ fn a_truncation_that_was_taken_back_stays_taken_back() {
 /// With corruption below a truncation point, including in the last write, the log either fails or
 /// loses nothing.
 #[test]
-fn a_truncation_hides_no_damage_below_its_place() {
+fn a_truncation_hides_no_earlier_damage() {
     let segment = path("00000000000000000000.log");
     let mut refused = 0;
     for at in 0..100 {
@@ -236,7 +236,7 @@ fn a_closed_log_distinguishes_a_damaged_last_write_from_a_torn_one() {
 }
 
 #[test]
-fn appends_go_on_behind_a_close() {
+fn appends_continue_after_a_close() {
     let machine = Machine::new(3, small());
     let (log, _) = machine.open();
     for _ in 0..20 {
@@ -311,7 +311,7 @@ fn retention_on_a_full_disk_leaves_a_file_with_the_end_offset() {
 /// The clock is set back while the disk is full. Appends resume when space is available, not when
 /// the clock catches up.
 #[test]
-fn a_clock_that_is_set_back_keeps_no_full_log_shut() {
+fn a_backward_clock_step_does_not_block_a_full_log() {
     let machine = Machine::new(3, small());
     let (log, _) = machine.open();
     machine.fill(&log, 3);
@@ -334,7 +334,7 @@ fn a_clock_that_is_set_back_keeps_no_full_log_shut() {
 /// The clock is set back. Data acknowledged from memory is flushed on schedule, not when the clock
 /// catches up.
 #[test]
-fn a_clock_that_is_set_back_delays_no_flush() {
+fn a_backward_clock_step_does_not_delay_flushes() {
     let machine = Machine::new(4, with_caching());
     let (log, _) = machine.open();
     append(&log, 0);
@@ -351,7 +351,7 @@ fn a_clock_that_is_set_back_delays_no_flush() {
 
 /// A reader below a truncation point reads a block whose end is truncated concurrently.
 #[test]
-fn a_reader_takes_no_truncation_for_damage() {
+fn a_reader_does_not_treat_truncation_as_damage() {
     for delay in 0..200 {
         let mut machine = Machine::new(delay, small());
         machine.fill(&machine.open().0, 8);

@@ -99,7 +99,7 @@ fn whole_frames(bytes: &[u8], mut records: u64) -> Bytes {
 }
 
 #[test]
-fn noncontiguous_frames_are_refused_without_side_effects() {
+fn noncontiguous_frames_are_rejected_without_side_effects() {
     let mut random = fastrand::Rng::with_seed(2);
     let machine = Machine::new(1, small());
     let led = leader(&machine);
@@ -131,7 +131,7 @@ fn noncontiguous_frames_are_refused_without_side_effects() {
 }
 
 #[test]
-fn hostile_runs_are_refused() {
+fn hostile_runs_are_rejected() {
     let mut random = fastrand::Rng::with_seed(3);
     let machine = Machine::new(1, small());
     let led = leader(&machine);
@@ -165,7 +165,7 @@ fn hostile_runs_are_refused() {
 }
 
 #[test]
-fn an_epoch_begins_where_the_log_ends_and_none_comes_back() {
+fn epochs_start_at_the_log_end_and_never_regress() {
     let mut machine = Machine::new(1, small());
     let log = leader(&machine);
     assert_eq!(epochs(&log), [(2, 0), (3, 120), (7, 240)]);
@@ -183,7 +183,7 @@ fn an_epoch_begins_where_the_log_ends_and_none_comes_back() {
 /// A deposed leader of a later epoch, whose records were never replicated, truncates and follows a
 /// leader whose next frames have an earlier epoch.
 #[test]
-fn after_a_truncation_epochs_and_producers_are_those_of_what_is_left() {
+fn truncation_rebuilds_epochs_and_producer_state() {
     let mut random = fastrand::Rng::with_seed(4);
     let machine = Machine::new(1, small());
     let led = leader(&machine);
@@ -222,7 +222,7 @@ fn after_a_truncation_epochs_and_producers_are_those_of_what_is_left() {
 }
 
 #[test]
-fn power_goes_at_any_point_while_a_follower_stores() {
+fn power_loss_during_a_follower_append() {
     let mut random = fastrand::Rng::with_seed(5);
     let machine = Machine::new(1, small());
     let led = leader(&machine);
@@ -320,7 +320,7 @@ fn a_log_restarts_above_its_end_and_below_its_start() {
 }
 
 #[test]
-fn no_log_starts_where_offsets_end() {
+fn a_reset_to_the_maximum_offset_is_rejected() {
     let machine = Machine::new(1, small());
     let log = leader(&machine);
     let refused = reset(&machine, &log, u64::MAX).unwrap_err();
@@ -333,7 +333,7 @@ fn no_log_starts_where_offsets_end() {
 }
 
 #[test]
-fn power_goes_at_any_point_of_a_reset() {
+fn power_loss_at_any_point_of_a_reset() {
     let (mut before, mut after) = (0, 0);
     for point in 0..60 {
         let machine = Machine::new(3, small());
@@ -389,7 +389,7 @@ fn a_log_can_restart_on_a_full_disk() {
 }
 
 #[test]
-fn retention_keeps_what_is_not_committed() {
+fn retention_keeps_uncommitted_records() {
     let settings = millrace_model::TopicSettings {
         retention_bytes: Some(0),
         ..small()
@@ -420,7 +420,7 @@ fn begin_to_write(machine: &Machine, log: &MemoryLog) {
 }
 
 #[test]
-fn other_replicas_may_have_what_is_being_written_where_its_blocks_are() {
+fn in_flight_writes_to_allocated_blocks_can_be_replicated() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     log.stream_writes(true);
@@ -493,7 +493,7 @@ fn takes_back_what_was_sent(seed: u64) -> bool {
 }
 
 #[test]
-fn a_full_disk_takes_back_nothing_that_other_replicas_were_sent() {
+fn a_full_disk_does_not_roll_back_replicated_records() {
     assert!(!(0..20).any(takes_back_what_was_sent));
     #[cfg(debug_assertions)]
     {
@@ -506,7 +506,7 @@ fn a_full_disk_takes_back_nothing_that_other_replicas_were_sent() {
 }
 
 #[test]
-fn a_full_disk_leaves_no_length_without_blocks() {
+fn failed_preallocation_does_not_extend_the_file() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     machine.fill(&log, 4);
@@ -519,7 +519,7 @@ fn a_full_disk_leaves_no_length_without_blocks() {
 }
 
 #[test]
-fn bulk_writes_are_durable_when_nothing_more_waits() {
+fn bulk_writes_are_durable_when_the_queue_is_empty() {
     let mut machine = Machine::new(1, small());
     let (log, _) = machine.open();
     log.write_in_bulk(true);
@@ -540,7 +540,7 @@ fn bulk_writes_are_durable_when_nothing_more_waits() {
 }
 
 #[test]
-fn a_full_disk_leaves_nothing_written_in_bulk_without_a_sync() {
+fn a_full_disk_leaves_no_unsynced_bulk_writes() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     log.write_in_bulk(true);

@@ -103,7 +103,7 @@ fn eviction_keeps_the_log_start_the_epochs_and_the_producers() {
 #[test]
 #[cfg(debug_assertions)]
 #[should_panic(expected = "epochs are lost")]
-fn epochs_that_are_cut_at_the_local_start_are_detected() {
+fn epochs_truncated_at_the_local_start_are_detected() {
     use millrace_storage::planted::{Planted, plant};
     plant(Some(Planted::EpochsCutAtLocalStart));
     eviction_keeps_the_log_start_the_epochs_and_the_producers();

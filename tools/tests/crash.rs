@@ -37,7 +37,7 @@ fn passed(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_doubled_or_out_of_order() {
+async fn acknowledged_records_are_not_lost_duplicated_or_reordered() {
     let dir = tempfile::tempdir().unwrap();
     let test = CrashTest::new(options(dir.path().into(), PRODUCE_CYCLES));
     let totals = passed(dir, test.run(|_| {}).await);
@@ -53,7 +53,7 @@ async fn nothing_acknowledged_is_lost_doubled_or_out_of_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nor_where_many_partitions_share_journals() {
+async fn acknowledged_records_survive_crashes_with_shared_journals() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("broker.log");
     let test = CrashTest::new(Options {
@@ -68,7 +68,7 @@ async fn nor_where_many_partitions_share_journals() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_is_whole_or_gone() {
+async fn topic_changes_are_atomic_across_crashes() {
     let dir = tempfile::tempdir().unwrap();
     let test = ChurnTest::new(options(dir.path().into(), CREATE_DELETE_CYCLES));
     let totals = passed(dir, test.run(|_| {}).await);
@@ -97,7 +97,7 @@ exec BROKER "$@"
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_loses_data_is_found_out() {
+async fn data_loss_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path().into(), PRODUCE_CYCLES);
     options.bin = forgetful_broker(dir.path());

@@ -82,7 +82,7 @@ fn every_path_of_the_manual_exists() {
 }
 
 #[test]
-fn a_path_that_is_gone_is_found() {
+fn a_missing_path_is_detected() {
     let text = "`engine/broker/src/lib.rs`, `engine/broker/src/gone.rs`, [here](cluster.md#voters), [gone](gone.md), [far](https://example.org)";
     let found = missing(&root().join("docs"), text);
     assert_eq!(found, ["engine/broker/src/gone.rs", "gone.md"]);

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_one_at_a_time_are_about_latency() {
+    fn small_serial_batches_are_latency_bound() {
         for (kind, line, names_of) in [
             (
                 Kind::Produce,
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_about_throughput() {
+    fn other_loads_are_throughput_bound() {
         for (kind, line, names_of) in [
             (
                 Kind::Produce,
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throughput_is_held_against_the_least_mean_of_before_and_after() {
+    fn throughput_is_compared_with_the_lowest_mean_limit() {
         let load = load(&["produce", "--batch", "256", "--in-flight", "4"]);
         let report = Report::new(Kind::Produce, &load, &measured());
         let binding = Binding::of(Kind::Produce, &load);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_is_held_against_the_sum_of_medians() {
+    fn latency_is_compared_with_the_sum_of_medians() {
         let load = load(&["produce"]);
         let report = Report::new(Kind::Produce, &load, &measured());
         let binding = Binding::of(Kind::Produce, &load);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_rarely_significant_and_a_fifth_nearly_always() {
+    fn a_20_percent_change_is_significant_and_noise_is_not() {
         let mut random = fastrand::Rng::with_seed(1);
         // The standard deviation is 5 %.
         let mut runs = |mean: f64| {

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_empty_file_is_named() {
+    fn a_missing_or_empty_file_is_reported() {
         for name in ["/nowhere.json", "/dev/null"] {
             assert!(read_one(name).is_err_and(|error| error.to_string().starts_with(name)));
         }

@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rope_is_sent_piece_by_piece() {
+    fn a_rope_is_sent_in_chunks() {
         let pieces = [&b"one"[..], b"", b"three"];
         let mut rope = Rope(pieces.into_iter().map(Bytes::from_static).collect());
         assert_eq!(rope.remaining(), 8);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_come_whole_however_they_arrive() {
+    async fn fragmented_frames_are_reassembled() {
         let mut frames = Frames::default();
         let bytes = b"\0\0\0\x03abc\0\0\0\0\0\0\0\x01d";
         let mut stream = byte_by_byte(&bytes[..]);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_of_a_negative_length_is_refused() {
+    async fn a_frame_of_a_negative_length_is_rejected() {
         let mut stream = &b"\xff\xff\xff\xff"[..];
         let answer = Frames::default().next(&mut stream, "test").await;
         assert!(matches!(answer, Err(KafkaError::Protocol(_))));

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_batches_are_taken_and_a_cut_one_is_left() {
+    fn a_truncated_last_batch_is_skipped() {
         let mut records = batch(3);
         records.extend_from_slice(&batch(1));
         let whole = records.len();

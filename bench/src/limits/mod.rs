@@ -341,7 +341,7 @@ pub(crate) mod tests {
 
     /// Uses the device of the source tree, on which the broker's tests also need direct I/O.
     #[tokio::test(flavor = "multi_thread")]
-    async fn everything_can_be_measured() {
+    async fn every_probe_runs() {
         let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let limits = Limits::measure(directory.path(), Duration::from_millis(20));
         let limits = limits.await.unwrap();

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_have_one_name() {
+    fn probe_names_are_unique() {
         let mut names: Vec<String> = Probe::all().into_iter().map(Probe::name).collect();
         let all = names.len();
         names.sort();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_class_holds_what_it_is_chosen_for() {
+    fn the_smallest_sufficient_size_class_is_chosen() {
         assert_eq!(AppendSize::holding(1), Some(AppendSize::Kib4));
         assert_eq!(AppendSize::holding(4096), Some(AppendSize::Kib4));
         assert_eq!(AppendSize::holding(4097), Some(AppendSize::Kib16));

@@ -427,7 +427,7 @@ mod tests {
 
     /// An environment variable set for another command must not cause a conflict.
     #[test]
-    fn the_environment_gives_way_to_options_of_an_embedded_broker() {
+    fn embedded_broker_options_override_the_environment() {
         let named = "--broker-of-the-environment 127.0.0.1:9";
         let running = |line: &str| {
             let (_, load) = parsed(&format!("produce {named} {line}")).expect(line);
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn conflicting_options_are_refused_by_name() {
+    fn conflicting_options_are_rejected_by_name() {
         for (line, word) in [
             ("produce --consumers 2", "--consumers"),
             ("produce --fetch 1MiB", "--fetch"),

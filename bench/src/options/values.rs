@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_is_one_or_a_range() {
+    fn a_size_is_a_value_or_a_range() {
         let range = |from, to| Ok(SizeRange { from, to });
         assert_eq!("100..2KiB".parse(), range(100, 2048));
         assert_eq!("1KiB".parse(), range(1024, 1024));

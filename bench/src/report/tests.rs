@@ -85,7 +85,7 @@ fn throughput_is_bytes_over_wall_time() {
 }
 
 #[test]
-fn the_last_point_of_a_series_covers_what_is_left() {
+fn the_last_point_of_a_series_covers_the_remainder() {
     let report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
     let lengths: Vec<f64> = report.series().iter().map(|point| point.seconds).collect();
     assert_eq!(lengths, [1.0, 1.0, 1.0, 0.5]);
@@ -96,7 +96,7 @@ fn the_last_point_of_a_series_covers_what_is_left() {
 }
 
 #[test]
-fn the_distribution_is_whole_and_rises() {
+fn the_distribution_is_complete_and_monotonic() {
     let report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
     let summary = report.latency().expect("latencies were measured");
     let steps = &summary.distribution;
@@ -110,7 +110,7 @@ fn the_distribution_is_whole_and_rises() {
 }
 
 #[test]
-fn json_brings_the_same_report_back() {
+fn a_report_round_trips_through_json() {
     let report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
     let json = serde_json::to_string(&report).expect("a report is JSON");
     let again: Report = serde_json::from_str(&json).expect("and back");

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_decides() {
+    fn the_http_status_determines_readiness() {
         let answer = |status: &str| {
             understand(&format!(
                 "HTTP/1.1 {status}\r\nContent-Length: 6\r\n\r\nready\n"

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_arrives_at_both_kinds_of_socket() {
+    fn notifications_reach_both_socket_types() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let name = format!("millrace-test-{}", std::process::id());

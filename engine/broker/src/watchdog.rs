@@ -162,7 +162,7 @@ mod tests {
     /// One shard blocks in a system call until the watchdog reports it, while a second shard
     /// sleeps.
     #[test]
-    fn a_task_that_does_not_yield_is_named() {
+    fn a_task_that_does_not_yield_is_reported() {
         let task_watches = vec![
             Arc::new(TaskWatch::default()),
             Arc::new(TaskWatch::default()),

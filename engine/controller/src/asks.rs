@@ -700,7 +700,7 @@ mod tests {
     use millrace_model::BrokerEpoch;
 
     #[test]
-    fn a_refused_retry_may_still_succeed_through_the_first_attempt() {
+    fn a_rejected_retry_may_still_succeed_through_the_first_attempt() {
         let change = MetadataChange::Command(Command::AlterPartitions {
             broker: BrokerId(1),
             epoch: BrokerEpoch(1),

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsatisfiable_request_is_refused() {
+    fn an_unsatisfiable_request_is_rejected() {
         let budget = MemoryBudget::new(100, 0);
         assert_eq!(
             budget.try_acquire(101).unwrap_err(),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_at_the_head_of_the_queue_lets_the_next_through() {
+    fn cancelling_the_first_waiter_unblocks_the_next() {
         let budget = MemoryBudget::new(100, 10);
         let _held = budget.try_acquire(50).unwrap().unwrap();
         let wakes = Arc::<Wakes>::default();

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn results_keep_their_order_and_not_too_many_are_under_way() {
+    fn results_are_ordered_and_concurrency_is_bounded() {
         let (under_way, most) = (Cell::new(0), Cell::new(0));
         let work = |number: usize| {
             let (under_way, most) = (&under_way, &most);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_leave_in_the_order_of_their_places() {
+    fn results_are_returned_in_slot_order() {
         let lane = lane();
         let (first, second) = (lane.reserve(), lane.reserve());
         lane.settle(second, refused(ErrorCode::InvalidRecord));

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_that_gives_up_leaves_its_slot_to_the_next() {
+    fn a_cancelled_waiter_frees_its_slot() {
         let notice = Notice::default();
         for _ in 0..1_000 {
             block_on(or(notice.notified(), ready(())));

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_after_a_refused_batch_are_refused_until_it_is_retried() {
+    fn batches_after_a_rejected_batch_are_rejected_until_it_is_retried() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note("p", stamp(0, 10), CODE);
         assert_eq!(
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_several_counts() {
+    fn the_earliest_rejected_sequence_takes_precedence() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, i32::MAX), CODE);
         refused_sequences.note((), stamp(0, 9), ErrorCode::NotLeaderOrFollower);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_gives_a_batch_up_goes_on() {
+    fn a_client_can_continue_after_abandoning_a_batch() {
         let refused_sequences = RefusedSequences::default();
         // The length of the outage does not prolong the rejections.
         for _ in 0..100 {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_in_its_turn_shows_that_another_broker_has_taken_the_refused_one() {
+    fn an_in_sequence_batch_clears_the_rejection() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 3), CODE);
         refused_sequences.forget_committed((), stamp(0, 2), |_| false);
@@ -293,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn a_permanent_refusal_does_not_block_later_batches() {
+    fn a_permanent_rejection_does_not_block_later_batches() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), ErrorCode::MessageTooLarge);
         assert!(refused_sequences.is_empty());
     }
 
     #[test]
-    fn a_producer_that_does_not_retry_is_forgotten() {
+    fn a_producer_that_does_not_retry_expires() {
         let refused_sequences = RefusedSequences::default();
         refused_sequences.note((), stamp(0, 0), CODE);
         assert!(!refused_sequences.is_empty());

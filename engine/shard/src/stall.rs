@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_client_is_left_alone_until_others_need_what_it_holds() {
+    fn a_slow_client_is_tolerated_until_its_memory_is_needed() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let held = [100 << 10, 2 << 20, 900 << 10].map(HeldMemory::Budget);
         let [little, most, much] = clients(&watches, start, held);

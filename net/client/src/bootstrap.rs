@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_are_named_as_people_do() {
+    fn common_broker_address_forms_are_parsed() {
         let cases = [
             ("b1.example.com:9000", "b1.example.com", 9000),
             ("b1.example.com", "b1.example.com", 9644),

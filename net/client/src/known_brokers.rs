@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_cannot_be_read_is_named() {
+    fn a_line_that_cannot_be_read_is_reported() {
         assert_eq!(find_in("# x\n\na:1 sha256:zz\n", "b:1").unwrap_err().0, 3);
         assert_eq!(find_in("a:1", "a:1").unwrap_err().0, 1);
     }

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_table_is_understood() {
+    fn the_kernel_socket_table_is_parsed() {
         let line = "  12: 0100007F:25AC 00000000:0000 07 00000000:00000000 00:00000000 00000000  1000        0 4711 2 0 0";
         let receiver = Receiver::parse(line).unwrap();
         assert_eq!((receiver.user, receiver.inode), (1000, 4711));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_gets_what_is_sent_to_it() {
+    fn a_socket_matches_its_own_and_wildcard_addresses() {
         let receiver = |at: &str| Receiver {
             at: at.parse().unwrap(),
             user: 0,
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_known_by_their_names() {
+    fn programs_are_identified_by_name() {
         for name in ["millrace", "millrace (deleted)", "millrace-bench"] {
             assert!(is_program(name), "{name}");
         }

@@ -25,7 +25,7 @@ fn trusting(broker: &FakeBroker, trust: Trust) -> ConnectOptions {
 }
 
 #[tokio::test]
-async fn a_certificate_is_remembered_and_another_one_refused() {
+async fn a_certificate_is_pinned_and_a_different_one_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("known_brokers");
     let trust = Trust::FirstUse(file.clone());
@@ -114,7 +114,7 @@ async fn an_unreachable_broker_error_lists_the_attempts() {
 }
 
 #[tokio::test]
-async fn another_version_of_the_protocol_is_named() {
+async fn another_version_of_the_protocol_is_reported() {
     let broker = FakeBroker::start(1);
     let preface = Preface {
         kind: StreamKind::Control,
@@ -173,7 +173,7 @@ async fn garbage_is_an_error() {
 
 /// The same client continues after the broker restarts at its address.
 #[tokio::test]
-async fn a_broker_that_comes_back_is_found_again() {
+async fn the_client_reconnects_to_a_restarted_broker() {
     let broker = FakeBroker::start(1);
     let directory = tempfile::tempdir().unwrap();
     let pem = directory.path().join("brokers.pem");
@@ -266,7 +266,7 @@ async fn a_certificate_authority_verifies_brokers_and_hosts() {
 }
 
 #[tokio::test]
-async fn the_first_broker_that_answers_is_taken() {
+async fn the_first_responding_broker_is_used() {
     let broker = FakeBroker::start(1);
     let unused = UdpSocket::bind("127.0.0.1:0")
         .unwrap()

@@ -60,7 +60,7 @@ async fn all_partitions_are_read_in_order_up_to_their_ends() {
 
 /// A compacted log has batches with offset gaps and empty batches, including at its end.
 #[tokio::test]
-async fn records_that_compaction_has_taken_are_passed_over() {
+async fn compacted_offsets_are_skipped() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 200, Compression::Zstd).await;
     let seed = log(0).checksum_seed();
@@ -105,7 +105,7 @@ async fn records_that_compaction_has_taken_are_passed_over() {
 }
 
 #[tokio::test]
-async fn a_cut_stream_goes_on_where_it_was() {
+async fn an_interrupted_stream_resumes_at_its_position() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 300, Compression::None).await;
     broker.state().cut_consumers_after = Some(3);
@@ -122,7 +122,7 @@ async fn a_cut_stream_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn records_before_the_wanted_offset_are_skipped_and_new_ones_come() {
+async fn consumption_starts_at_the_requested_offset_and_follows_the_log() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 50, Compression::Zstd).await;
     let client = broker.client().await;
@@ -154,7 +154,7 @@ async fn an_offset_out_of_range_is_an_error_or_a_reset() {
 }
 
 #[tokio::test]
-async fn a_damaged_frame_is_an_error_with_its_place() {
+async fn a_damaged_frame_error_has_its_position() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 100, Compression::None).await;
     broker.state().logs.get_mut(&0).unwrap()[1][100] ^= 1;
@@ -226,7 +226,7 @@ async fn raw_streams_carry_frames_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_partition_is_read_on_where_it_is_sought() {
+async fn seek_changes_the_position() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 50, Compression::None).await;
     let client = broker.client().await;
@@ -252,7 +252,7 @@ async fn a_partition_is_read_on_where_it_is_sought() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_gives_nothing_and_loses_nothing() {
+async fn a_paused_partition_resumes_without_loss() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 100, Compression::None).await;
     let client = broker.client().await;

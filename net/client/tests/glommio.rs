@@ -11,7 +11,7 @@ use millrace_client::{
 };
 
 #[test]
-fn records_go_there_and_back() {
+fn records_round_trip() {
     let tokio = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -118,7 +118,7 @@ impl RebalanceListener for RebalanceEvents {
 }
 
 #[tokio::test]
-async fn a_member_reads_all_commits_when_it_is_closed_and_the_next_one_resumes() {
+async fn a_member_commits_on_close_and_the_next_one_resumes() {
     let broker = FakeBroker::start(3);
     fill(&broker, 3, 100).await;
     let mut first = member(&broker, options()).await;
@@ -200,7 +200,7 @@ async fn revoked_partitions_are_processed_and_committed_first() {
 }
 
 #[tokio::test]
-async fn a_record_that_the_application_still_works_on_is_not_committed() {
+async fn a_record_being_processed_is_not_committed() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 10).await;
     let mut consumer = member(
@@ -222,7 +222,7 @@ async fn a_record_that_the_application_still_works_on_is_not_committed() {
 }
 
 #[tokio::test]
-async fn offsets_are_committed_in_the_interval_although_nothing_comes() {
+async fn auto_commit_runs_while_idle() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 3).await;
     let mut consumer = member(
@@ -292,7 +292,7 @@ async fn without_a_committed_offset_the_options_set_the_start() {
 }
 
 #[tokio::test]
-async fn a_fenced_member_joins_again_and_reads_on_from_what_was_committed() {
+async fn a_fenced_member_rejoins_at_the_committed_offsets() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 20).await;
     let events = RebalanceEvents::default();
@@ -315,7 +315,7 @@ async fn a_fenced_member_joins_again_and_reads_on_from_what_was_committed() {
 }
 
 #[tokio::test]
-async fn a_coordinator_that_is_away_for_a_while_is_waited_for() {
+async fn an_unavailable_coordinator_is_retried() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 5).await;
     let away = [
@@ -338,7 +338,7 @@ async fn a_coordinator_that_is_away_for_a_while_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_join_that_is_refused_is_an_error_at_once() {
+async fn a_join_that_is_rejected_is_an_error_at_once() {
     let broker = FakeBroker::start(1);
     let refusals = [
         ErrorCode::InvalidRegularExpression,
@@ -359,7 +359,7 @@ async fn a_join_that_is_refused_is_an_error_at_once() {
 }
 
 #[tokio::test]
-async fn an_application_that_never_comes_back_gives_its_partitions_to_the_others() {
+async fn a_stalled_application_loses_its_partitions() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 5).await;
     let options = |timeout| GroupOptions {
@@ -403,7 +403,7 @@ async fn a_static_member_leaves_temporarily() {
 }
 
 #[tokio::test]
-async fn dropped_without_being_closed_it_leaves_and_commits_nothing() {
+async fn a_dropped_member_leaves_without_committing() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 5).await;
     let mut consumer = member(&broker, options()).await;
@@ -419,7 +419,7 @@ async fn dropped_without_being_closed_it_leaves_and_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_member_reads_on_where_it_is_sent() {
+async fn a_member_can_seek() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 20).await;
     let mut consumer = member(&broker, options()).await;
@@ -436,7 +436,7 @@ async fn a_member_reads_on_where_it_is_sent() {
 }
 
 #[tokio::test]
-async fn a_paused_partition_is_kept_and_gives_nothing() {
+async fn a_paused_partition_stays_assigned_and_returns_no_records() {
     let broker = FakeBroker::start(2);
     fill(&broker, 2, 50).await;
     let mut consumer = member(&broker, options()).await;

@@ -70,7 +70,7 @@ async fn records_arrive_in_order_in_batches() {
 }
 
 #[tokio::test]
-async fn every_compression_arrives() {
+async fn every_compression_codec_is_delivered() {
     for compression in Compression::ALL {
         let broker = FakeBroker::start(1);
         let options = ProducerOptions {
@@ -85,7 +85,7 @@ async fn every_compression_arrives() {
 /// Acknowledgements and frames are repeatedly lost with the connection. Duplicates are detected,
 /// lost frames are resent, and order is preserved.
 #[tokio::test]
-async fn lost_acknowledgements_and_frames_neither_lose_nor_double() {
+async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
     use Fault::{LoseAck, LoseFrame, None};
     let broker = FakeBroker::start(1);
     broker.state().faults.extend([
@@ -109,7 +109,7 @@ async fn lost_acknowledgements_and_frames_neither_lose_nor_double() {
 /// After a retriable error, later frames in flight also fail and are resent in order with the same
 /// sequence numbers.
 #[tokio::test]
-async fn a_refusal_for_the_moment_keeps_order_and_numbers() {
+async fn a_retriable_error_preserves_order_and_sequences() {
     let broker = FakeBroker::start(1);
     let refusal = Fault::Refuse(ErrorCode::KafkaStorageError);
     broker.state().faults.extend([Fault::None, refusal]);
@@ -131,7 +131,7 @@ async fn a_refusal_for_the_moment_keeps_order_and_numbers() {
 
 /// A permanent error fails only its own records. Later records are sent with a new producer id.
 #[tokio::test]
-async fn a_refusal_for_good_fails_its_batch_only() {
+async fn a_permanent_error_fails_only_its_batch() {
     let broker = FakeBroker::start(1);
     broker
         .state()
@@ -166,7 +166,7 @@ async fn a_reset_stream_is_opened_again() {
 }
 
 #[tokio::test]
-async fn without_idempotence_there_is_no_stamp() {
+async fn a_non_idempotent_batch_has_no_producer_id() {
     let broker = FakeBroker::start(1);
     let options = ProducerOptions {
         idempotent: false,
@@ -193,7 +193,7 @@ async fn without_acknowledgements_the_offset_is_unknown() {
 
 /// Covers closing and dropping the producer and the client in either order.
 #[tokio::test]
-async fn without_acknowledgements_everything_arrives_before_the_end() {
+async fn acks_0_records_are_sent_before_close() {
     for end in [
         "close the producer",
         "drop the producer",
@@ -279,7 +279,7 @@ async fn retriable_errors_are_reported_during_retries() {
 }
 
 #[tokio::test]
-async fn a_batch_that_always_arrives_damaged_is_given_up_with_the_reason() {
+async fn a_repeatedly_corrupted_batch_fails_with_the_cause() {
     let broker = FakeBroker::start(1);
     for fault in [Fault::Refuse as fn(ErrorCode) -> Fault, Fault::Reset] {
         let client = broker.client().await;
@@ -354,7 +354,7 @@ async fn a_full_buffer_makes_send_wait() {
 }
 
 #[tokio::test]
-async fn a_record_that_no_broker_would_take_is_refused_at_once() {
+async fn an_invalid_record_is_rejected_immediately() {
     let broker = FakeBroker::start(1);
     let client = broker.client().await;
     let producer = client.producer(ProducerOptions::new(TOPIC)).await.unwrap();
@@ -380,7 +380,7 @@ async fn an_unknown_topic_has_the_kafka_error_name() {
 }
 
 #[tokio::test]
-async fn a_key_goes_where_kafka_puts_it_and_numbers_count_records() {
+async fn key_partitioning_matches_kafka_and_sequences_count_records() {
     let broker = FakeBroker::start(16);
     let client = broker.client().await;
     let producer = client.producer(ProducerOptions::new(TOPIC)).await.unwrap();

@@ -124,7 +124,7 @@ async fn connect(broker: &FakeBroker, network: &Network, connect_timeout: Durati
 }
 
 #[tokio::test]
-async fn a_request_goes_over_another_connection_where_this_one_is_lost() {
+async fn a_request_is_retried_on_a_new_connection() {
     let broker = FakeBroker::start(1);
     let network = Network::before(broker.address).await;
     let client = connect(&broker, &network, NEVER).await;
@@ -133,7 +133,7 @@ async fn a_request_goes_over_another_connection_where_this_one_is_lost() {
 }
 
 #[tokio::test]
-async fn a_silent_broker_is_given_up() {
+async fn an_unresponsive_broker_is_disconnected() {
     let broker = FakeBroker::start(1);
     let network = Network::before(broker.address).await;
     let client = connect(&broker, &network, Duration::from_millis(200)).await;

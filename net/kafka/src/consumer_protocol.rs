@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn each_version_comes_back_without_what_it_lacks() {
+    fn each_version_round_trips_its_fields() {
         for version in 0..=CONSUMER_PROTOCOL_MAX_VERSION {
             let blob = subscription().encode(version).expect("all can be left out");
             let mut expected = subscription();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_is_not_all_there_is_read_as_an_earlier_one() {
+    fn a_truncated_version_is_read_as_an_earlier_one() {
         let mut blob = subscription().encode(0).expect("a small blob").to_vec();
         blob[1] = 1;
         let (version, decoded) =

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_may_be_no_number() {
+    fn a_quota_may_be_nan() {
         request(&bytes(
             "00310000000000070006636c69656e74000000010000000000000002000130c3b1534fc8fabb0201000a30f09f8088f09f908830ffffffff0000000007000600206161616161",
         ));

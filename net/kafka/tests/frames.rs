@@ -46,7 +46,7 @@ fn fetch_response(records: RecordSet) -> Response {
 
 /// Bytes derived from the protocol specification, with one message per header format.
 #[test]
-fn frames_have_the_bytes_that_they_always_had() {
+fn frames_match_golden_bytes() {
     let metadata = Request::Metadata(MetadataRequest {
         topics: None,
         ..MetadataRequest::default()
@@ -95,7 +95,7 @@ fn frames_have_the_bytes_that_they_always_had() {
 
 /// Derived from Kafka's schema. Version 2 adds the transaction version.
 #[test]
-fn markers_of_transactions_have_the_bytes_of_their_version() {
+fn transaction_markers_match_golden_bytes() {
     let topic = WritableTxnMarkerTopic {
         name: "t".into(),
         partition_indexes: vec![2],
@@ -175,7 +175,7 @@ fn records_are_neither_copied_when_sent_nor_when_read() {
 }
 
 #[test]
-fn no_records_are_sent_as_empty_and_never_as_null() {
+fn absent_records_are_encoded_as_empty_not_null() {
     for version in 4..=18 {
         let response = fetch_response(RecordSet::default());
         let frame = encode_response_contiguous(version, 7, &response).unwrap();
@@ -191,7 +191,7 @@ fn no_records_are_sent_as_empty_and_never_as_null() {
 }
 
 #[test]
-fn fields_that_a_version_lacks_are_omitted_or_refused() {
+fn fields_that_a_version_lacks_are_omitted_or_rejected() {
     // The current leader epoch and the throttle time may be left out; a static member may not.
     let request = Request::Heartbeat(HeartbeatRequest {
         group_instance_id: Some("one".into()),
@@ -267,7 +267,7 @@ fn credentials_are_not_printed() {
 }
 
 #[test]
-fn the_apis_are_offered_as_clients_need_them() {
+fn advertised_apis_meet_client_requirements() {
     assert!(SERVED.is_sorted_by_key(|range| range.api.key()));
     for range in SERVED {
         assert_eq!(ApiKey::from_key(range.api.key()), Some(range.api));

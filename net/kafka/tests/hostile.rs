@@ -80,7 +80,7 @@ fn every_truncation_is_an_error() {
 }
 
 #[test]
-fn trailing_bytes_are_ignored_in_requests_and_refused_in_responses() {
+fn trailing_bytes_are_ignored_in_requests_and_rejected_in_responses() {
     for (api, version, request, response) in frames() {
         let trailing = |frame: &Bytes| Bytes::from([frame, &[0][..]].concat());
         assert_eq!(decode_request(trailing(&request)), decode_request(request));
@@ -119,7 +119,7 @@ const LENGTHS: [&[u8]; 9] = [
 ];
 
 #[test]
-fn a_length_anywhere_reserves_no_more_than_the_frame_bears_out() {
+fn allocations_are_bounded_by_the_frame_length() {
     for (api, version, request, response) in frames() {
         for len in LENGTHS {
             for at in 8..request.len() {
@@ -163,7 +163,7 @@ fn fault_of(frame: &Bytes) -> Fault {
 }
 
 #[test]
-fn lengths_that_cannot_be_are_typed_errors() {
+fn invalid_lengths_are_typed_errors() {
     let cases: [(i16, &[u8], Fault); 9] = [
         (1, &[0xff, 0xff, 0xff, 0xfe], Fault::NegativeLength(-2)),
         (0, &[0xff, 0xff, 0xff, 0xff], Fault::Null),
@@ -192,7 +192,7 @@ fn lengths_that_cannot_be_are_typed_errors() {
 }
 
 #[test]
-fn tagged_fields_are_bounded_and_unknown_ones_are_passed_over() {
+fn tagged_fields_are_bounded_and_unknown_ones_are_skipped() {
     // No topics, three booleans, then the tagged fields.
     let tagged = |tagged: &[u8]| metadata(9, &[&[1, 1, 0, 0], tagged].concat());
     let plain = decode_request(tagged(&[0])).unwrap();
@@ -240,7 +240,7 @@ fn a_known_tagged_field_has_its_declared_length() {
 }
 
 #[test]
-fn a_frame_full_of_short_strings_is_refused_before_it_takes_the_memory() {
+fn a_frame_of_short_strings_is_rejected_before_allocation() {
     // A million empty names take 2 bytes each on the wire, but at least 24 in memory.
     let mut topics = 1_000_000_i32.to_be_bytes().to_vec();
     topics.resize(4 + 2_000_000, 0);
@@ -252,7 +252,7 @@ fn a_frame_full_of_short_strings_is_refused_before_it_takes_the_memory() {
 }
 
 #[test]
-fn the_header_is_kept_as_far_as_it_could_be_read() {
+fn a_partially_decoded_header_is_kept() {
     let frame = |key: i16, version: i16| {
         let mut frame = metadata(version, &[]).to_vec();
         frame[..2].copy_from_slice(&key.to_be_bytes());

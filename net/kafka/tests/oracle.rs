@@ -158,7 +158,7 @@ fn responses() {
 }
 
 #[test]
-fn null_records_are_read_as_none_at_all() {
+fn null_records_are_read_as_empty() {
     use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
     let mut partition = PartitionData::default();
     partition.records = None;
@@ -180,7 +180,7 @@ fn null_records_are_read_as_none_at_all() {
 }
 
 #[test]
-fn the_blobs_of_the_consumer_protocol() {
+fn consumer_protocol_encoding_matches() {
     use kafka_protocol::messages as their;
     let partitions = vec![ConsumerProtocolTopicPartition {
         topic: "orders".into(),
@@ -309,7 +309,7 @@ fn value_len(text: &str) -> usize {
 }
 
 #[test]
-fn the_text_is_made_plain() {
+fn debug_output_is_normalized() {
     let ours = r#"Fetch(A { id: TopicId(000102030405060708090a0b0c0d0e0f), b: [B { c: "x, \" y {" }], records: RecordSet(3 bytes) })"#;
     let their = r#"Fetch(A { id: 00010203-0405-0607-0809-0a0b0c0d0e0f, b: [C { c: "x, \" y {", unknown_tagged_fields: {} }], records: Some(b"abc"), unknown_tagged_fields: {} })"#;
     assert_eq!(plain(ours), plain(their));

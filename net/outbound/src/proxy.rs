@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_takes_domains_addresses_ranges_and_ports() {
+    fn no_proxy_accepts_domains_addresses_ranges_and_ports() {
         for (url, list, is_direct) in [
             ("https://a.test", "*", true),
             ("https://10.0.0.1", "*", true),

@@ -227,7 +227,7 @@ fn errors_of_trust_name_the_remedy_and_a_corrected_file_is_picked_up() {
 }
 
 #[test]
-fn a_proxy_gets_the_request_and_is_named_in_errors() {
+fn a_proxy_gets_the_request_and_is_reported_in_errors() {
     let (sender, requests) = flume::unbounded();
     let proxy = serve(None, move |request, out| {
         sender.send(request.to_owned()).unwrap();

@@ -84,7 +84,7 @@ mod tests {
     };
 
     #[test]
-    fn each_limit_has_its_answer() {
+    fn each_limit_has_its_admission_decision() {
         use Address::{Claimed, Proved};
         let table = [
             (Claimed, 0, 0, Verdict::Accept),

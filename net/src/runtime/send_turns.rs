@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_pass_while_consumers_take_turns() {
+    fn consumer_traffic_does_not_block_heartbeats() {
         let test = async {
             let turns = Rc::<SendTurns>::default();
             let sent: Vec<Rc<Cell<usize>>> = (0..CONSUMERS).map(|_| Rc::default()).collect();

@@ -82,7 +82,7 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn the_owner_reaches_the_value() {
+    fn the_owning_thread_can_access_the_value() {
         let mut bound = ThreadBound::new(Rc::new(7));
         assert_eq!(**bound, 7);
         *bound = Rc::new(8);
@@ -90,14 +90,14 @@ mod tests {
     }
 
     #[test]
-    fn another_thread_is_stopped() {
+    fn access_from_another_thread_panics() {
         let bound = ThreadBound::new(Rc::new(7));
         let outcome = std::thread::spawn(move || **bound).join();
         assert!(outcome.is_err(), "another thread read the value");
     }
 
     #[test]
-    fn a_drop_elsewhere_leaks() {
+    fn a_drop_on_another_thread_leaks() {
         let value = Rc::new(7);
         let bound = ThreadBound::new(Rc::clone(&value));
         std::thread::spawn(move || drop(bound)).join().unwrap();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_names_the_shard_it_was_made_for() {
+    fn the_shard_byte_round_trips() {
         for count in 1..=u8::MAX {
             for shard in [0, count / 2, count - 1] {
                 for random in 0..=u8::MAX {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_shard_is_found_among_any_number() {
+    fn the_first_shard_is_found_with_any_shard_count() {
         let id = initial_cid_for_first_shard();
         for count in 1..=u8::MAX {
             assert_eq!(id[0] % count, 0);

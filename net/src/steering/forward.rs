@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_datagrams_are_split_from_a_train() {
+    fn datagrams_for_other_shards_are_split_from_a_gro_batch() {
         let (peers, incoming) = peers();
         let counters = DatagramCounters::default();
         let cids = [1, 2, 3, 4, 5];

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn every_address_is_served_and_clients_keep_their_own() {
+    fn every_address_is_served_and_client_addresses_are_preserved() {
         let group = bind_tcp_group("0.0.0.0:0".parse().unwrap(), shards(2)).unwrap();
         assert!(group.addr.ip().is_unspecified() && group.addr.is_ipv4());
         let port = group.addr.port();

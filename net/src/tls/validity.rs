@@ -56,7 +56,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     #[test]
-    fn the_end_is_read_in_both_forms_of_a_time() {
+    fn not_after_is_parsed_in_both_time_formats() {
         let pair = KeyPair::generate().unwrap();
         let mut pem = String::new();
         // Dates from 2050 on use `GeneralizedTime`.
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_good_from_its_first_second_to_its_last() {
+    fn the_validity_period_is_inclusive() {
         let pair = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["a".to_owned()]).unwrap();
         (params.not_before, params.not_after) =

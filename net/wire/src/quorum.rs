@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_versions_pass_over_the_founding_and_send_none() {
+    fn earlier_versions_ignore_and_omit_the_founding_id() {
         let (cluster, broker) = (ClusterId([7; 16]), BrokerId(3));
         let open = QuorumOpen {
             cluster,

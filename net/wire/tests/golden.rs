@@ -16,7 +16,7 @@ use millrace_wire::Ack;
 const GOLDEN: &str = include_str!("golden.txt");
 
 #[test]
-fn every_message_has_the_bytes_that_it_always_had() {
+fn messages_match_golden_bytes() {
     let mut now = String::from("# Bytes of one message of each kind. See golden.rs.\n");
     for (name, bytes) in samples::encoded() {
         now += &format!("{name} {}\n", hex(&bytes));
@@ -36,7 +36,7 @@ fn every_message_has_the_bytes_that_it_always_had() {
 
 /// The hand-written layout of [`Ack::to_bytes`] matches rkyv's.
 #[test]
-fn an_ack_is_its_archive() {
+fn ack_bytes_match_the_rkyv_archive() {
     let mut ack = Ack::appended(Offset(u64::MAX - 1), Timestamp(-2), Offset(3));
     ack.code = -1;
     let archive = rkyv::to_bytes::<rkyv::rancor::Error>(&ack).unwrap();

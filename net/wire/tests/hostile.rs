@@ -49,7 +49,7 @@ fn frame(log: LogId) -> Vec<u8> {
 }
 
 #[test]
-fn every_message_comes_back() {
+fn every_message_round_trips() {
     for (name, request) in samples::requests() {
         let bytes = encode(StreamKind::Control, &request).unwrap();
         assert_eq!(decode(&bytes), Ok((StreamKind::Control, request)), "{name}");
@@ -140,7 +140,7 @@ fn a_frame_is_read_from_pieces_of_any_size() {
 }
 
 #[test]
-fn a_frame_of_another_log_or_too_long_is_refused() {
+fn a_frame_of_another_log_or_too_long_is_rejected() {
     let log = samples::log();
     let read = |seed, max| {
         let mut reader = FrameReader::new(seed, max, ChunkQueue::default());
@@ -175,7 +175,7 @@ fn another_version_is_distinguished_from_garbage() {
 }
 
 #[test]
-fn a_message_over_the_limit_is_refused_by_both_sides() {
+fn a_message_over_the_limit_is_rejected_by_both_sides() {
     let long = Response::Text("x".repeat(MAX_MESSAGE_LEN + 1));
     assert!(long.to_archive().is_err());
     let message_len = u32::try_from(MAX_MESSAGE_LEN).unwrap() + 1;
@@ -193,7 +193,7 @@ fn a_message_over_the_limit_is_refused_by_both_sides() {
 }
 
 #[test]
-fn every_cut_and_every_bit_flip_of_a_record_is_an_error_or_a_record() {
+fn truncated_and_corrupted_records_never_panic() {
     for (name, bytes) in samples::records() {
         for len in 0..bytes.len() {
             assert!(FollowerRecord::from_bytes(&bytes[..len]).is_err(), "{name}");
@@ -262,7 +262,7 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
 }
 
 #[test]
-fn a_run_of_frames_over_the_limit_is_refused() {
+fn a_run_of_frames_over_the_limit_is_rejected() {
     let mark = ReplicaMark {
         high_watermark: Default::default(),
         log_start: Default::default(),
@@ -308,7 +308,7 @@ fn a_quorum_stream_is_read_from_pieces_of_any_size() {
 }
 
 #[test]
-fn a_quorum_message_over_the_limit_is_refused_before_it_comes() {
+fn an_oversized_quorum_message_is_rejected_by_its_header() {
     let len = u32::try_from(MAX_MESSAGE_LEN).unwrap() + 1;
     let mut reader = QuorumReader::default();
     reader.push(Bytes::copy_from_slice(&len.to_le_bytes()));

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_alone_is_slow_has_a_fault_until_it_has_been_healthy_for_a_while() {
+    fn a_single_slow_disk_is_faulty_until_it_stays_healthy() {
         let mut broker = Broker::new();
         assert_eq!(broker.pass(2_000, took(300), [FAST; 2]), None);
         assert_eq!(broker.pass(5_000, FAST, [FAST; 2]), None, "it was a burst");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relapse_doubles_the_hold_time() {
+    fn a_repeated_fault_doubles_the_hold_time() {
         let mut broker = Broker::new();
         let full = DiskReport {
             is_full: true,

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_is_kept_with_the_metadata() {
+    fn the_founding_id_is_stored_with_the_metadata() {
         let cluster = founded(ONE);
         assert_eq!(cluster.founding(), Some(ONE));
         let restored = Cluster::from_snapshot(&cluster.to_snapshot()).unwrap();
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_has_one_form() {
+    fn a_claim_has_a_canonical_encoding() {
         for it in [
             claim(None, false),
             claim(Some(ONE), false),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn another_founding_is_neither_followed_nor_elected() {
+    fn a_node_with_another_founding_id_is_neither_followed_nor_elected() {
         let append = Body::Append {
             previous: Index(3),
             previous_term: crate::quorum::Term(1),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_that_differ_have_other_fingerprints() {
+    fn different_copies_have_different_fingerprints() {
         let one = founded(ONE);
         assert_eq!(one.fingerprint(), one.clone().fingerprint());
         let mut grown = one.clone();

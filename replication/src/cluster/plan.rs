@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rehearsal_refuses_what_the_change_refuses_and_changes_nothing() {
+    fn a_dry_run_validates_without_applying() {
         let mut state = cluster();
         let before = state.clone();
         let rehearsed = |state: &Cluster, request| {
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_later_of_two_colliding_names_is_refused() {
+    fn only_the_later_of_two_colliding_names_is_rejected() {
         let mut state = cluster();
         // An earlier version allowed such names.
         for name in ["a.b_c", "a_b_c."] {

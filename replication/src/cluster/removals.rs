@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_generation_is_forgotten() {
+    fn only_the_oldest_generation_is_evicted() {
         let (mut cluster, broker) = (Cluster::default(), BrokerId(1));
         for number in 0..=2 * GENERATION_LEN {
             let at = Index(number as u64);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_covers_all_replicas_and_a_cut_section_is_refused() {
+    fn a_deletion_covers_all_replicas_and_a_truncated_section_is_rejected() {
         let mut cluster = Cluster::default();
         cluster.removals.add((log(0), BrokerId(1)), Index(3));
         cluster.removals.add_topic(log(0).topic, Index(5));

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_are_unknown_illegal_or_repeated_are_refused() {
+    fn settings_that_are_unknown_illegal_or_repeated_are_rejected() {
         let cases: [&[(&str, Option<&str>)]; 4] = [
             &[("no.such.setting", Some("1"))],
             &[("no.such.setting", None)],

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_attempt_that_is_refused_is_rolled_back_and_waits() {
+    fn a_first_attempt_that_is_rejected_is_rolled_back_and_waits() {
         let mut machine = in_sync(&[1]);
         let id = machine.propose(set(&[1, 2]));
         assert_eq!(counted(&machine), set(&[1, 2]));
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_attempt_that_is_refused_is_withdrawn_and_counts_until_a_newer_version() {
+    fn a_later_attempt_that_is_rejected_is_withdrawn_and_counts_until_a_newer_version() {
         let mut machine = in_sync(&[1]);
         let first = machine.propose(set(&[1, 2]));
         machine.answered(first, &AlterAnswer::Unknown, Timestamp(0), &SETTINGS);

@@ -182,7 +182,7 @@ fn nothing_moves_in_a_day_of_steady_or_oscillating_load() {
 }
 
 #[test]
-fn faults_during_a_plan_cost_no_replica_and_fill_no_disk() {
+fn faults_during_a_plan_lose_no_replica_and_fill_no_disk() {
     for seed in 0..100 {
         let (mut world, mut random) = (World::new(seed, &[]), fastrand::Rng::with_seed(seed));
         for index in 0..7 {

@@ -51,7 +51,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_everything_heals() {
+fn no_acknowledged_record_is_lost_and_replicas_recover() {
     if let Some(seed) = number("MILLRACE_REPLICA_SEED") {
         trace(seed).iter().for_each(|line| println!("{line}"));
         println!("{:?}", run(seed));

@@ -34,20 +34,20 @@ macro_rules! noticed {
 }
 
 noticed! {
-    an_acknowledgement_before_the_high_watermark: AckBeforeHighWatermark,
+    detects_ack_before_high_watermark: AckBeforeHighWatermark,
         "acknowledged and not committed";
-    a_truncation_to_the_high_watermark: TruncateToHighWatermark, "may be elected";
-    a_skipped_comparison_of_epochs: SkippedDivergence,
+    detects_truncation_to_high_watermark: TruncateToHighWatermark, "may be elected";
+    detects_skipped_divergence_check: SkippedDivergence,
         "is committed" | "where another has" | "may be elected";
-    a_skipped_fencing: SkippedFencing,
+    detects_skipped_fencing: SkippedFencing,
         "may be elected" | "is committed" | "had committed" | "where another has" | "in sync after faults";
-    a_position_that_is_not_durable: ReportAccepted, "may be elected" | "a position";
-    a_member_forgotten_before_it_left: ShrinkBeforeCommit, "may be elected";
-    a_member_that_joins_without_counting: JoinUncounted, "may be elected";
-    a_member_counted_before_it_fetched: CountUnfetched, "may be elected";
-    a_member_below_the_start_of_the_epoch: JoinBelowEpochStart, "may be elected";
-    a_high_watermark_that_falls: FallingHighWatermark, "falls";
-    an_end_shown_before_the_start_of_the_epoch: ExposedBeforeEpochStart, "had committed";
-    a_high_watermark_of_too_few: TooFewMembers, "may be elected" | "is committed" | "had committed";
-    a_proposal_that_is_forgotten: ForgottenProposal, "may be elected";
+    detects_non_durable_follower_position: ReportAccepted, "may be elected" | "a position";
+    detects_isr_shrink_before_commit: ShrinkBeforeCommit, "may be elected";
+    detects_uncounted_joining_replica: JoinUncounted, "may be elected";
+    detects_replica_counted_before_fetch: CountUnfetched, "may be elected";
+    detects_isr_join_below_epoch_start: JoinBelowEpochStart, "may be elected";
+    detects_decreasing_high_watermark: FallingHighWatermark, "falls";
+    detects_end_offset_exposed_before_epoch_start: ExposedBeforeEpochStart, "had committed";
+    detects_high_watermark_advance_below_min_isr: TooFewMembers, "may be elected" | "is committed" | "had committed";
+    detects_lost_isr_proposal: ForgottenProposal, "may be elected";
 }

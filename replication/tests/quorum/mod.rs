@@ -57,7 +57,7 @@ fn five_nodes() {
 }
 
 #[test]
-fn members_come_and_go() {
+fn members_join_and_leave() {
     all_hold(|_| Plan::nodes(3).with_members_changing(2), 2_000..2_120);
 }
 
@@ -137,7 +137,7 @@ fn is_caught(plan: impl Fn() -> Plan, seeds: u64) -> Option<String> {
 }
 
 #[test]
-fn a_promise_before_it_is_durable_is_caught() {
+fn a_response_before_durability_is_caught() {
     let caught = is_caught(|| Plan::nodes(3).broken(Broken::PersistsLater), 1_000);
     println!("{}", caught.expect("it is caught"));
 }
@@ -170,7 +170,7 @@ mod planted {
     }
 
     #[test]
-    fn an_in_sync_change_without_compare_is_caught() {
+    fn an_isr_change_without_a_version_check_is_caught() {
         planted_is_caught(Planted::BlindAlterPartition, Plan::nodes(5), 300);
     }
 
@@ -180,13 +180,13 @@ mod planted {
     }
 
     #[test]
-    fn a_leaver_that_votes_is_caught() {
+    fn a_departed_broker_that_votes_is_caught() {
         let plan = Plan::nodes(3).with_automatic_voters(2);
         planted_is_caught(Planted::LeaverVotes, plan, 300);
     }
 
     #[test]
-    fn a_change_of_members_before_the_last_is_committed_is_caught() {
+    fn overlapping_membership_changes_are_caught() {
         let plan = Plan::nodes(3).with_members_changing(2);
         planted_is_caught(Planted::HastyMembership, plan, 5_000);
     }

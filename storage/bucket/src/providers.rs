@@ -346,7 +346,7 @@ mod tests {
 
     /// No runtime exists here, so even a client that was built by mistake could send nothing.
     #[test]
-    fn unusable_credentials_are_refused_without_being_quoted() {
+    fn unusable_credentials_are_rejected_without_being_quoted() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (url, text, why) in [
             ("s3://b", "", "AWS_ACCESS_KEY_ID is not set"),

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_one_of_bytes() {
+    fn the_dirty_ratio_compares_bytes() {
         assert!(DirtyRatio::HALF.is_exceeded(51, 50) && !DirtyRatio::HALF.is_exceeded(50, 50));
         let never: DirtyRatio = "1".parse().unwrap();
         assert!(!never.is_exceeded(u64::MAX, 0));

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_is_read_as_it_is_written() {
+    fn an_id_round_trips() {
         let id = ClusterId([0xa5; 16]);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!("a5".parse::<ClusterId>(), Err(IdentityError));

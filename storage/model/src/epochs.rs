@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_whose_data_is_deleted_gives_way_to_the_next() {
+    fn an_epoch_without_data_is_replaced_by_the_next() {
         let mut epochs = cache(&[(1, 0)]);
         epochs.truncate_start(Offset(10));
         epochs.assign(LeaderEpoch(2), Offset(10));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_assigned_once_and_never_back() {
+    fn epochs_are_assigned_once_and_monotonically() {
         let epochs = cache(&[(1, 0), (1, 5), (4, 10), (3, 12)]);
         assert_eq!(pairs(&epochs), [(1, 0), (4, 10)]);
     }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_do_not_rise_are_refused() {
+    fn non_increasing_entries_are_rejected() {
         let start = |epoch, start| EpochStart {
             epoch: LeaderEpoch(epoch),
             start: Offset(start),

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_no_text() {
+    fn a_secret_is_redacted() {
         let secret = Secret::from("hunter2".to_owned());
         for text in [
             format!("{secret}"),

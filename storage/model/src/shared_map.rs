@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_behaves_like_a_btree_map_and_clones_do_not_change() {
+    fn the_map_matches_btree_map_and_clones_are_isolated() {
         let mut random = fastrand::Rng::with_seed(1);
         let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
         // The share of insertions in each round: the map grows to three levels and becomes empty twice.

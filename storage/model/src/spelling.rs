@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_as_people_type_them() {
+    fn sizes_are_parsed() {
         for text in [
             "1GB",
             "1G",
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn times_as_people_type_them() {
+    fn durations_are_parsed() {
         for text in [
             "7 days",
             "7d",
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn truth_as_people_type_it() {
+    fn booleans_are_parsed() {
         for text in ["true", "True", "TRUE", " yes", "on"] {
             assert_eq!(boolean(text), Some(true), "{text}");
         }

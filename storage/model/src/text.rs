@@ -72,13 +72,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_complete_leading_mark_is_removed() {
+    fn only_a_complete_leading_bom_is_removed() {
         assert_eq!(without_bom(b"\xEF\xBB\xBFa"), b"a");
         assert_eq!(without_bom(b"\xEF\xBB"), b"\xEF\xBB");
     }
 
     #[test]
-    fn marks_and_wide_characters_are_taken_off() {
+    fn boms_are_stripped_and_utf_16_is_decoded() {
         let text = "log.level = \"info\" # é\r\n";
         let wide = |bytes: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             let text = format!("{mark}{text}");
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_stays() {
+    fn other_text_is_unchanged() {
         for bytes in [&b""[..], b"x", b"caf\xE9 = 1", b"\0\0\0\0"] {
             assert_eq!(to_utf8(bytes.to_vec()), bytes);
         }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_refuses() {
+    fn invalid_names_are_rejected() {
         let too_long = "x".repeat(MAX_TOPIC_NAME_LEN + 1);
         let refused = [
             ("", TopicNameError::Empty),

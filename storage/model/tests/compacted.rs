@@ -108,7 +108,7 @@ fn empty(base: u64, next: u64, producer: Option<ProducerStamp>) -> EmptyFrame {
 }
 
 #[test]
-fn an_empty_frame_is_a_frame() {
+fn an_empty_frame_is_valid() {
     let records = random_records(&mut Rng::with_seed(3), true);
     let spec = BatchSpec {
         producer: Some(stamp(7)),
@@ -125,7 +125,7 @@ fn an_empty_frame_is_a_frame() {
 }
 
 #[test]
-fn neighbours_become_one_unless_something_of_them_is_needed() {
+fn compatible_adjacent_empty_frames_are_merged() {
     let first = empty(10, 20, None);
     assert_eq!(
         first.joined(&empty(20, 25, None)),
@@ -145,7 +145,7 @@ fn neighbours_become_one_unless_something_of_them_is_needed() {
 }
 
 #[test]
-fn an_empty_frame_is_cut_anywhere_and_a_full_one_nowhere() {
+fn only_empty_frames_can_be_split() {
     let seed = LOG.checksum_seed();
     let bytes = empty(10, 20, Some(stamp(i32::MAX))).encode(seed);
     let cut = |offset| EmptyFrame::cut_stored(&bytes, Offset(offset), seed).unwrap();
@@ -158,7 +158,7 @@ fn an_empty_frame_is_cut_anywhere_and_a_full_one_nowhere() {
 }
 
 #[test]
-fn a_producer_sends_every_record_and_no_horizon() {
+fn produced_batches_have_no_gaps_or_delete_horizon() {
     let bytes = empty(0, 1, None).encode(LOG.checksum_seed());
     let limits = TopicSettings::default().produce_limits();
     let header = *check(&bytes).header();

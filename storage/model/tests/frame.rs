@@ -53,7 +53,7 @@ fn a_batch_is_framed_byte_for_byte() {
 }
 
 #[test]
-fn every_flipped_bit_is_refused() {
+fn every_flipped_bit_is_rejected() {
     let mut rng = Rng::with_seed(3);
     for compression in Compression::ALL {
         let spec = random_spec(&mut rng, compression);
@@ -74,7 +74,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn every_truncation_is_refused_with_the_needed_length() {
+fn every_truncation_is_rejected_with_the_needed_length() {
     let bytes = stored(
         &random_records(&mut Rng::with_seed(4), true),
         &BatchSpec::default(),
@@ -87,7 +87,7 @@ fn every_truncation_is_refused_with_the_needed_length() {
 }
 
 #[test]
-fn a_frame_of_another_log_is_refused() {
+fn a_frame_of_another_log_is_rejected() {
     let bytes = stored(
         &random_records(&mut Rng::with_seed(5), true),
         &BatchSpec::default(),
@@ -137,7 +137,7 @@ fn a_produced_frame_is_self_contained() {
 }
 
 #[test]
-fn log_append_time_is_the_brokers() {
+fn the_broker_sets_log_append_time() {
     let mut settings = TopicSettings::default();
     settings
         .set("message.timestamp.type", "LogAppendTime")
@@ -170,7 +170,7 @@ fn resealed(bytes: &[u8], change: Change) -> Vec<u8> {
 }
 
 #[test]
-fn a_sealed_header_that_contradicts_its_batch_is_refused() {
+fn a_sealed_header_that_contradicts_its_batch_is_rejected() {
     let mut records = random_records(&mut Rng::with_seed(9), true);
     records.truncate(5);
     assert_eq!(records.len(), 5);
@@ -190,7 +190,7 @@ fn a_sealed_header_that_contradicts_its_batch_is_refused() {
 }
 
 #[test]
-fn a_sealed_header_that_contradicts_itself_is_refused() {
+fn a_sealed_header_that_contradicts_itself_is_rejected() {
     let bytes = stored(
         &random_records(&mut Rng::with_seed(10), true),
         &BatchSpec::default(),
@@ -227,7 +227,7 @@ fn a_sealed_header_that_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn a_write_header_that_contradicts_itself_is_refused() {
+fn a_write_header_that_contradicts_itself_is_rejected() {
     let good = WriteHeader {
         magic: WriteHeader::MAGIC,
         checksum: 0,

@@ -28,7 +28,7 @@ fn bomb(compression: Compression) -> Vec<u8> {
 }
 
 #[test]
-fn bombs_end_at_the_limit() {
+fn decompression_bombs_stop_at_the_limit() {
     for compression in &Compression::ALL[1..] {
         let batch = bomb(*compression);
         assert!(
@@ -132,7 +132,7 @@ fn both_kinds_of_snappy_are_read() {
 }
 
 #[test]
-fn frames_that_stream_are_read() {
+fn streaming_compression_frames_are_read() {
     let records = b"a stream whose length nobody knew when it began".repeat(5_000);
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 3).unwrap();
     encoder.write_all(&records).unwrap();
@@ -175,7 +175,7 @@ fn batch_of_body(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn records_that_lie_about_themselves_are_refused() {
+fn inconsistent_records_are_rejected() {
     // attributes, timestamp, offset, key (null), value (null), no headers
     let good: &[u8] = &[0, 0, 0, 1, 1, 0];
     let refused: [(&[u8], &str); 10] = [
@@ -220,7 +220,7 @@ fn records_that_lie_about_themselves_are_refused() {
 }
 
 #[test]
-fn a_record_after_the_last_is_refused() {
+fn a_record_after_the_last_is_rejected() {
     let mut batch = batch_of_body(&[0, 0, 0, 1, 1, 0]);
     batch.extend_from_slice(&[12, 0, 0, 0, 1, 1, 0]);
     let len = u32::try_from(batch.len() - 12).unwrap();
@@ -236,7 +236,7 @@ fn a_record_after_the_last_is_refused() {
 }
 
 #[test]
-fn two_records_at_one_offset_are_refused() {
+fn two_records_at_one_offset_are_rejected() {
     let mut batch = batch_of_body(&[0, 0, 0, 1, 1, 0]);
     batch.extend_from_slice(&[12, 0, 0, 0, 1, 1, 0]);
     batch[23..27].copy_from_slice(&1_i32.to_be_bytes());
@@ -258,7 +258,7 @@ fn two_records_at_one_offset_are_refused() {
 }
 
 #[test]
-fn offsets_above_a_signed_number_are_refused() {
+fn offsets_above_the_signed_range_are_rejected() {
     let mut batch = batch_of_body(&[0, 0, 0, 1, 1, 0]);
     for (base, legal) in [(i64::MAX - 1, true), (i64::MAX, false), (-1, false)] {
         batch[..8].copy_from_slice(&base.to_be_bytes());
@@ -286,7 +286,7 @@ fn lengths_of_batches_are_bounded() {
 }
 
 #[test]
-fn a_builder_refuses_what_no_frame_holds() {
+fn the_builder_rejects_oversized_frames() {
     let mut builder = BatchBuilder::new();
     assert!(builder.build(&BatchSpec::default()).is_err());
     let half = vec![0; millrace_model::MAX_FRAME_LEN / 2];

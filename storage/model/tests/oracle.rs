@@ -61,7 +61,7 @@ fn our_record(record: &theirs::Record) -> Owned {
 }
 
 #[test]
-fn they_read_what_millrace_writes() {
+fn the_oracle_reads_millrace_batches() {
     for compression in Compression::ALL {
         for seed in 0..ROUNDS {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -86,7 +86,7 @@ fn they_read_what_millrace_writes() {
 }
 
 #[test]
-fn millrace_reads_what_they_write() {
+fn millrace_reads_oracle_batches() {
     for compression in Compression::ALL {
         for seed in 0..ROUNDS {
             let records = random_records(&mut fastrand::Rng::with_seed(seed), false);
@@ -110,7 +110,7 @@ fn millrace_reads_what_they_write() {
 }
 
 #[test]
-fn both_write_the_same_bytes_uncompressed() {
+fn uncompressed_bytes_match_the_oracle() {
     for seed in 0..ROUNDS {
         let mut records = random_records(&mut fastrand::Rng::with_seed(seed), false);
         // The other codec uses the smallest timestamp as the base, and Millrace uses the first.

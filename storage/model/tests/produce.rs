@@ -51,12 +51,12 @@ fn frame_refusal(at: usize, value: &[u8]) -> ProduceError {
 }
 
 #[test]
-fn a_good_batch_is_taken() {
+fn a_valid_batch_is_accepted() {
     assert_eq!(produce(&batch_with(0, &[]), &limits()), Ok(()));
 }
 
 #[test]
-fn broker_only_and_unknown_attributes_are_refused() {
+fn broker_only_and_unknown_attributes_are_rejected() {
     for bit in 4..16 {
         let attributes: u16 = 1 << bit;
         let error = refusal(ATTRIBUTES, &attributes.to_be_bytes());
@@ -69,7 +69,7 @@ fn broker_only_and_unknown_attributes_are_refused() {
 }
 
 #[test]
-fn unknown_compressions_are_refused() {
+fn unknown_compressions_are_rejected() {
     for bits in 5..8_u16 {
         let error = frame_refusal(ATTRIBUTES, &bits.to_be_bytes());
         assert_eq!(
@@ -81,7 +81,7 @@ fn unknown_compressions_are_refused() {
 }
 
 #[test]
-fn other_versions_are_refused() {
+fn other_versions_are_rejected() {
     for magic in [0_u8, 1, 3, 0xff] {
         let error = frame_refusal(16, &[magic]);
         assert_eq!(error.code(), ErrorCode::CorruptMessage, "{error}");
@@ -89,7 +89,7 @@ fn other_versions_are_refused() {
 }
 
 #[test]
-fn offsets_with_gaps_are_refused() {
+fn offsets_with_gaps_are_rejected() {
     let error = refusal(LAST_OFFSET_DELTA, &1_000_i32.to_be_bytes());
     assert!(
         matches!(
@@ -105,7 +105,7 @@ fn offsets_with_gaps_are_refused() {
 }
 
 #[test]
-fn impossible_counts_are_refused() {
+fn impossible_counts_are_rejected() {
     for count in [-1, i32::MIN, i32::MAX] {
         let error = frame_refusal(RECORD_COUNT, &count.to_be_bytes());
         assert_eq!(error.code(), ErrorCode::InvalidRecord, "{count}: {error}");
@@ -219,7 +219,7 @@ fn a_client_that_claims_log_append_time_gets_the_kafka_error() {
 }
 
 #[test]
-fn records_that_no_consumer_could_read_are_refused() {
+fn records_that_no_consumer_could_read_are_rejected() {
     let good = batch_at(&[NOW.0; 3]);
     // Each record has 12 bytes: length, attributes, timestamp, offset, no key, 5 bytes of value, no headers.
     let record = |index: usize| 61 + index * 12;
@@ -240,7 +240,7 @@ fn records_that_no_consumer_could_read_are_refused() {
 }
 
 #[test]
-fn a_batch_over_the_limit_is_refused() {
+fn a_batch_over_the_limit_is_rejected() {
     let batch = batch_with(0, &[]);
     let exact = ProduceLimits {
         max_message_bytes: batch.len(),
@@ -273,7 +273,7 @@ fn a_batch_over_the_limit_is_refused() {
 }
 
 #[test]
-fn a_wrong_crc_is_refused() {
+fn a_wrong_crc_is_rejected() {
     let records = random_records(&mut fastrand::Rng::with_seed(22), true);
     let mut frame = frame_of(&records, &BatchSpec::default());
     frame[64 + 61] ^= 0x10;
@@ -289,7 +289,7 @@ fn room_for(batch: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_without_a_frame_becomes_the_frame_that_a_native_client_would_have_sent() {
+fn an_unframed_batch_converts_to_the_native_frame() {
     let seed = LOG.checksum_seed();
     for cut in 0..16 {
         let mut records = random_records(&mut fastrand::Rng::with_seed(cut), true);
@@ -306,7 +306,7 @@ fn a_batch_without_a_frame_becomes_the_frame_that_a_native_client_would_have_sen
 }
 
 #[test]
-fn a_batch_without_a_frame_is_held_to_the_same_rules() {
+fn an_unframed_batch_gets_the_same_validation() {
     let check = |batch: &[u8], len: usize, limits: &ProduceLimits| {
         let mut room = room_for(batch);
         ProducedFrame::check_batch(&mut room, len, LOG.checksum_seed(), limits, NOW)

@@ -149,7 +149,7 @@ fn overrides_apply_over_the_given_defaults() {
 }
 
 #[test]
-fn refusals_describe_valid_values() {
+fn rejections_describe_valid_values() {
     let refused = [
         (
             "retention.mz",
@@ -238,13 +238,13 @@ fn refusals_describe_valid_values() {
 }
 
 #[test]
-fn a_setting_given_twice_is_refused() {
+fn a_setting_given_twice_is_rejected() {
     let error = resolve(&[("segment.ms", "1"), ("flush.ms", "1"), ("segment.ms", "1")]);
     assert_eq!(error.unwrap_err().why, "is given more than once");
 }
 
 #[test]
-fn a_record_may_be_compacted_when_it_has_to_be() {
+fn min_compaction_lag_cannot_exceed_max_lag() {
     let lags = |least, most| {
         resolve(&[
             ("min.compaction.lag.ms", least),

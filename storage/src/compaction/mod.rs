@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_urgent_log_is_the_greatest() {
+    fn logs_are_ordered_by_urgency() {
         let due = |dirty_bytes, clean_bytes, max_lag| Due {
             dirty_bytes,
             clean_bytes,

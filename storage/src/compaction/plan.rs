@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn young_records_wait() {
+    fn min_lag_delays_compaction() {
         let settings = TopicSettings {
             min_compaction_lag_ms: 85,
             ..TopicSettings::default()
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn old_records_do_not() {
+    fn max_lag_forces_compaction() {
         let due = |max_compaction_lag_ms| {
             let settings = TopicSettings {
                 max_compaction_lag_ms,

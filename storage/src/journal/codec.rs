@@ -466,7 +466,7 @@ mod tests {
         [[194, 51, 76, 6], [15, 130, 194, 147], [138, 102, 153, 193]];
 
     #[test]
-    fn a_turned_bit_or_another_file_is_noticed() {
+    fn a_bit_flip_or_wrong_file_is_detected() {
         let bytes = write();
         let read = |bytes: &[u8], seed| JournalWrite::parse(bytes, seed)?.runs(bytes, seed);
         assert!(read(&bytes, LABEL.seed()).is_ok());
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_another_write_is_none_of_this() {
+    fn a_run_from_another_write_is_rejected() {
         let bytes = write();
         let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("it was just made");
         // Simulates a run left by another write, such as a torn write with the same serial before a

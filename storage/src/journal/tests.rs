@@ -234,7 +234,7 @@ fn damage_before_the_last_write_is_reported() {
 }
 
 #[test]
-fn noise() {
+fn random_input_never_panics() {
     let mut rng = fastrand::Rng::with_seed(1);
     for _ in 0..3_000 {
         let bytes: Vec<u8> = (0..rng.usize(..240)).map(|_| rng.u8(..)).collect();

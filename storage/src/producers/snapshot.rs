@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_is_refused() {
+    fn every_prefix_is_rejected() {
         let mut bytes = Vec::new();
         encode(&one_producer(), &mut bytes);
         for len in 0..bytes.len() {

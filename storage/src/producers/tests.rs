@@ -43,7 +43,7 @@ fn the_last_five_batches_are_recognised() {
 }
 
 #[test]
-fn the_next_batch_and_those_remembered_are_in_their_turn() {
+fn the_next_batch_and_cached_batches_are_in_sequence() {
     let producers = after(6);
     let is_in_turn = |id, epoch, first| {
         producers.is_in_turn(&ProducerStamp {
@@ -58,7 +58,7 @@ fn the_next_batch_and_those_remembered_are_in_their_turn() {
 }
 
 #[test]
-fn only_remembered_batches_have_an_offset() {
+fn only_cached_batches_have_an_offset() {
     let producers = after(6);
     for (epoch, first, offset) in [
         (0, 50, Some(50)),
@@ -112,7 +112,7 @@ fn epochs_fence_and_begin_at_sequence_zero() {
 }
 
 #[test]
-fn an_unknown_producer_may_begin_anywhere() {
+fn an_unknown_producer_may_start_at_any_sequence() {
     assert_eq!(
         Producers::default().check(&batch(3, 500, 510), None),
         Ok(Verdict::Append)
@@ -151,7 +151,7 @@ fn unconfirmed_state_is_rolled_back_exactly() {
 }
 
 #[test]
-fn a_sequence_that_starts_again_forgets_the_earlier_batches() {
+fn a_sequence_reset_clears_cached_batches() {
     let mut producers = after(3);
     producers.record(&batch(0, 0, 9), Offset(30), Offset(40), Timestamp(9));
     assert_eq!(
@@ -165,7 +165,7 @@ fn a_sequence_that_starts_again_forgets_the_earlier_batches() {
 }
 
 #[test]
-fn silent_producers_expire() {
+fn idle_producers_expire() {
     let mut producers = after(3);
     producers.expire(Timestamp(1002), 1000);
     assert_eq!(producers.len(), 1);

@@ -99,7 +99,7 @@ fn the_first_batch_needs_a_guard_and_the_next_ones_do_not() {
 }
 
 #[test]
-fn a_marker_between_question_and_append_makes_the_guard_void() {
+fn a_marker_between_verification_and_append_invalidates_the_guard() {
     for (version, epoch) in [(Tv1, 0), (Tv2, 1)] {
         let mut leader = Leader::default();
         let guard = leader.request_guard(&batch(7, 0, 0), version);
@@ -142,7 +142,7 @@ fn a_waiting_batch_is_not_overtaken() {
 }
 
 #[test]
-fn an_unknown_producer_begins_at_0_where_each_transaction_does() {
+fn an_unknown_tv2_producer_must_start_at_sequence_0() {
     let mut leader = Leader::default();
     let guard = leader.request_guard(&batch(7, 0, 50), Tv2);
     let refused = leader.append(&batch(7, 0, 50), guard);
@@ -150,7 +150,7 @@ fn an_unknown_producer_begins_at_0_where_each_transaction_does() {
 }
 
 #[test]
-fn a_plain_batch_has_no_place_in_a_transaction() {
+fn a_non_transactional_batch_is_rejected_during_a_transaction() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
     let refused = leader.append(&plain(7, 0, 10), None);
@@ -172,7 +172,7 @@ fn fencing_errors_take_precedence() {
 
 /// Covers each combination of the producer's epoch, its transaction state and the marker's epoch.
 #[test]
-fn which_markers_are_taken() {
+fn markers_are_validated() {
     let fenced = Err(ErrorCode::InvalidProducerEpoch);
     for (version, is_open, epoch, expected) in [
         (Tv1, true, 4, fenced),
@@ -197,7 +197,7 @@ fn which_markers_are_taken() {
 }
 
 #[test]
-fn a_coordinator_that_was_replaced_ends_nothing() {
+fn markers_from_a_fenced_coordinator_are_rejected() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
     assert_eq!(leader.mark(&marker(7, 0, Abort, 5), Tv1), Ok(Some(0)));
@@ -233,7 +233,7 @@ fn rolled_back_batches_neither_begin_nor_end_a_transaction() {
 }
 
 #[test]
-fn none_in_a_transaction_is_forgotten_however_many_there_are() {
+fn producers_with_open_transactions_are_never_evicted() {
     let mut leader = Leader::default();
     for id in 0..20_000 {
         leader.produce(&batch(id, 0, 0), Tv1);
@@ -258,7 +258,7 @@ fn none_in_a_transaction_is_forgotten_however_many_there_are() {
 }
 
 #[test]
-fn guards_of_producers_that_do_not_exist_take_no_memory_for_long() {
+fn guards_of_unknown_producers_expire() {
     let mut leader = Leader::default();
     for id in 0..150_000 {
         leader.request_guard(&batch(id, 0, 0), Tv1);

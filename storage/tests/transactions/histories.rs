@@ -138,14 +138,14 @@ fn check_follower(world: &World, context: &str) {
 }
 
 #[test]
-fn a_reader_sees_what_was_committed() {
+fn a_reader_sees_committed_records() {
     for seed in 0..histories() {
         history(seed, CleanupPolicy::Delete);
     }
 }
 
 #[test]
-fn a_reader_sees_the_newest_of_what_was_committed_in_a_compacted_log() {
+fn a_reader_sees_the_latest_committed_records_after_compaction() {
     for seed in 1_000..1_000 + histories() {
         history(seed, CleanupPolicy::Compact);
     }

@@ -83,7 +83,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
 }
 
 #[test]
-fn a_truncation_between_verification_and_append_asks_for_a_retry() {
+fn a_truncation_between_verification_and_append_is_retriable() {
     let mut world = world(16 << 10);
     world.produce(&[1]);
     world.produce(&[2]);
@@ -104,7 +104,7 @@ fn a_truncation_between_verification_and_append_asks_for_a_retry() {
 }
 
 #[test]
-fn transactional_batches_are_refused_where_transactions_are_disabled() {
+fn transactional_batches_are_rejected_where_transactions_are_disabled() {
     let world = world(16 << 10);
     let frame = super::world::frame(&[1], Some(stamp(2)), true);
     let refused = world.log.append(world.now(), &[frame]).unwrap_err();
@@ -136,7 +136,7 @@ fn deletion_past_the_beginning_of_a_transaction_moves_the_last_stable_offset() {
 }
 
 #[test]
-fn compaction_drops_what_was_aborted_and_matches_no_marker_by_key() {
+fn compaction_drops_aborted_records_and_ignores_marker_keys() {
     let settings = TopicSettings {
         segment_bytes: 2 << 10,
         cleanup_policy: CleanupPolicy::Compact,
@@ -192,7 +192,7 @@ fn compaction_drops_what_was_aborted_and_matches_no_marker_by_key() {
 }
 
 #[test]
-fn a_marker_that_was_flushed_outlives_a_power_cut_where_writes_are_cached() {
+fn a_flushed_marker_survives_power_loss_with_write_caching() {
     let settings = TopicSettings {
         write_caching: true,
         ..small()
@@ -209,7 +209,7 @@ fn a_marker_that_was_flushed_outlives_a_power_cut_where_writes_are_cached() {
 }
 
 #[test]
-fn an_aborted_transaction_over_three_segments_is_not_seen_from_anywhere() {
+fn an_aborted_transaction_over_three_segments_is_never_visible() {
     let mut world = world(2 << 10);
     world.produce(&[1]);
     for key in 0..60 {
@@ -232,7 +232,7 @@ fn an_aborted_transaction_over_three_segments_is_not_seen_from_anywhere() {
 }
 
 #[test]
-fn damaged_footers_cost_no_aborted_transaction() {
+fn aborted_transactions_survive_damaged_footers() {
     let mut world = world(2 << 10);
     for round in 0..6 {
         for key in 0..15 {
@@ -297,7 +297,7 @@ fn twenty_thousand_open_transactions_survive_a_crash() {
 
 /// A log without transactions contains no transaction data, so the previous release can read it.
 #[test]
-fn a_log_without_transactions_is_as_it_always_was() {
+fn a_log_without_transactions_keeps_its_format() {
     let mut world = world(2 << 10);
     for sequence in 0..50 {
         let stamp = ProducerStamp {

@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ready_line_is_understood() {
+    fn the_ready_line_is_parsed() {
         let line = "ready quic=127.0.0.1:4433 kafka=127.0.0.1:9092 http=127.0.0.1:80\n";
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let mut ready = Ready {
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_not() {
+    fn other_lines_are_ignored() {
         for line in [
             "",
             "hello\n",

@@ -240,7 +240,7 @@ fn certs(dir: &Path, cluster: &str) {
 }
 
 #[test]
-fn a_broker_alone_grows_into_a_cluster_and_is_decommissioned_itself() {
+fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     let mut brokers = Growing::alone();
     brokers.ok(0, &["topic", "create", "orders"], b"");
     brokers.produce(0, 0);

@@ -580,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn rot_may_take_the_last_write_only() {
+    fn bit_rot_may_lose_only_the_last_write() {
         let mut rotten = ledger();
         rotten.rot();
         assert!(rotten.clone().reopened(0, 2, false).is_ok());
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_that_did_not_confirm_may_have_happened() {
+    fn an_unconfirmed_truncation_may_have_been_applied() {
         let mut open = ledger();
         open.begin_truncate(2);
         for end in [2, 4, 6] {
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_follow_the_last_batches() {
+    fn sequence_checks_follow_the_last_batches() {
         let mut ledger = ledger();
         let stamp = |epoch, first| Stamp {
             id: 7,

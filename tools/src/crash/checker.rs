@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_partition_passes_with_or_without_what_was_never_acknowledged() {
+    fn an_intact_partition_passes_with_or_without_unacknowledged_records() {
         let (ledger, mut read) = history();
         assert_eq!(violations(&ledger, &read), []);
         assert_eq!(ledger.acknowledged(), 17);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_in_the_middle_is_seen_even_when_the_rest_moves_up() {
+    fn a_loss_is_detected_when_later_offsets_shift() {
         let (ledger, mut read) = history();
         let lost = read.remove(4);
         renumber(&mut read);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_that_leaves_a_hole_is_seen_twice_over() {
+    fn a_hole_is_reported_as_a_gap_and_a_loss() {
         let (ledger, mut read) = history();
         read.remove(4);
         let seen = violations(&ledger, &read);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duplicate_is_seen_also_of_a_record_that_was_never_acknowledged() {
+    fn a_duplicate_of_an_unacknowledged_record_is_detected() {
         let (ledger, mut read) = history();
         let unacknowledged = read[10];
         assert_eq!(unacknowledged.id, Some(id(0, 5)));
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_within_a_lane_is_seen_as_order_not_only_as_movement() {
+    fn a_swap_within_a_lane_is_reported_as_reordering() {
         let (mut ledger, mut read) = history();
         read.swap(2, 6);
         renumber(&mut read);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_altered_value_and_a_foreign_record_are_seen() {
+    fn altered_and_foreign_records_are_detected() {
         let (ledger, mut read) = history();
         read[3].fingerprint ^= 1;
         let other_partition = id(2, 0).value(b"noise");
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_partition_that_should_hold_records_is_all_loss() {
+    fn an_emptied_partition_reports_all_records_as_lost() {
         let (ledger, _) = history();
         assert_eq!(violations(&ledger, &[]).len(), 11);
     }

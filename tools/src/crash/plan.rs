@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_cycle_comes_soon() {
+    fn every_cycle_kind_occurs_early() {
         let mut rng = Rng::with_seed(5);
         let cycles: Vec<_> = (0..60).map(|_| Cycle::random(&mut rng)).collect();
         for check in [Check::Skip, Check::Whole, Check::Interrupted] {

@@ -575,14 +575,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_flag_names_the_closest() {
+    fn an_unknown_flag_suggests_the_closest() {
         let error = parse(&["--log-retention-mss", "1"]).unwrap_err();
         assert!(error.to_string().contains("--log-retention-ms"), "{error}");
         assert_eq!(error.exit_code(), 2);
     }
 
     #[test]
-    fn no_hint_for_a_flag_proposes_another_meaning() {
+    fn flag_hints_never_suggest_an_unrelated_setting() {
         let error = |flag: &str| parse(&[flag, "1"]).unwrap_err().to_string();
         let hours = error("--log-retention-days");
         assert!(!hours.contains("similar"), "{hours}");
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_kafka_are_flags_too() {
+    fn kafka_setting_names_are_accepted_as_flags() {
         let invocation = parse(&[
             "--log-retention-hours",
             "1",

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_loggers_and_levels_are_refused() {
+    fn unknown_loggers_and_levels_are_rejected() {
         let inner = "millrace_engine::logging::tests";
         assert_eq!(
             validate_change(inner, Some("DEBUG")),

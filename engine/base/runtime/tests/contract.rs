@@ -76,7 +76,7 @@ fn sockets_become_readable_after_any_idle_time() {
 }
 
 #[test]
-fn one_may_wait_to_read_while_another_waits_to_write() {
+fn read_and_write_waits_can_be_concurrent() {
     run(|| async {
         let (here, there) = std::os::unix::net::UnixStream::pair().unwrap();
         here.set_nonblocking(true).unwrap();
@@ -104,7 +104,7 @@ fn one_may_wait_to_read_while_another_waits_to_write() {
 /// A connection moves to another shard as a duplicate of its socket, so its old descriptor number
 /// can be reused by another socket.
 #[test]
-fn a_number_that_is_given_out_again_is_another_socket() {
+fn a_reused_descriptor_refers_to_the_new_socket() {
     run(|| async {
         let leaving = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to_leaving = leaving.local_addr().unwrap();
@@ -266,7 +266,7 @@ fn shards_that_are_woken_together_all_run() {
 }
 
 #[test]
-fn clocks_go_on_and_no_two_random_numbers_are_the_same() {
+fn clocks_advance_and_random_numbers_differ() {
     run_everywhere(|| async {
         let (started_at, first) = (now(), wall());
         sleep(2 * MILLI).await;
@@ -318,7 +318,7 @@ fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
 }
 
 #[test]
-fn all_classes_have_their_turn_while_one_never_rests() {
+fn a_busy_class_does_not_starve_other_classes() {
     run_everywhere(|| async {
         let others = Rc::<Cell<u32>>::default();
         let counted = Rc::clone(&others);
@@ -365,7 +365,7 @@ impl Drop for Dropped {
 }
 
 #[test]
-fn a_task_that_is_dropped_ends_and_one_that_is_detached_goes_on() {
+fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
     run_everywhere(|| async {
         let is_dropped = Arc::<AtomicBool>::default();
         let dropped = Dropped(Arc::clone(&is_dropped), std::thread::current().id());
@@ -491,7 +491,7 @@ fn files_are_opened_as_requested_and_closed() {
 }
 
 #[test]
-fn files_that_are_let_go_last_are_closed_with_the_shard() {
+fn files_dropped_at_shutdown_are_closed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");
     std::fs::write(&path, "x").unwrap();
@@ -523,7 +523,7 @@ fn is_open(path: &std::path::Path) -> bool {
 }
 
 #[test]
-fn a_shard_waits_for_the_memory_that_the_system_has() {
+fn shutdown_waits_for_buffers_held_by_the_kernel() {
     struct Memory(Vec<u8>, Arc<AtomicBool>);
     impl AsRef<[u8]> for Memory {
         fn as_ref(&self) -> &[u8] {
@@ -574,7 +574,7 @@ fn blocking_jobs_run_off_the_shard_with_or_without_a_waiter() {
 }
 
 #[test]
-fn a_thread_s_next_shard_has_a_runtime_of_its_own() {
+fn each_shard_on_a_thread_gets_a_new_runtime() {
     for kind in [KINDS, KINDS].concat() {
         let shard = async {
             stay_awake(MILLI);
@@ -585,7 +585,7 @@ fn a_thread_s_next_shard_has_a_runtime_of_its_own() {
 }
 
 #[test]
-fn more_may_wait_than_are_looked_at_in_one_go() {
+fn waiters_may_exceed_one_event_batch() {
     run(|| async {
         let sockets: Vec<UdpSocket> = (0..400)
             .map(|_| UdpSocket::bind("127.0.0.1:0").unwrap())
@@ -687,7 +687,7 @@ async fn answer(socket: UdpSocket, ended: flume::Receiver<()>) {
 }
 
 #[test]
-fn a_file_that_a_shard_lets_go_of_last_is_closed() {
+fn a_file_is_closed_when_a_shard_drops_the_last_reference() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     for kind in KINDS.into_iter().cycle().take(40) {

@@ -43,7 +43,7 @@ fn disturb(thread: libc::pid_t, question: u64) {
 }
 
 #[test]
-fn a_thread_that_is_kept_from_running_still_answers() {
+fn a_descheduled_thread_still_responds() {
     handle_signal();
     for kind in [Kind::Uring, Kind::Portable] {
         let (sender, receiver) = flume::unbounded::<flume::Sender<libc::pid_t>>();
@@ -112,7 +112,7 @@ fn gets_through(timer: Duration) -> bool {
 /// backstop, one round in a hundred hangs. On a slow machine, the shorter timers always fire before
 /// any task runs.
 #[test]
-fn an_executor_that_falls_asleep_on_work_wakes_by_itself() {
+fn an_executor_that_sleeps_with_pending_work_wakes_itself() {
     let timers = [25, 50, 100].map(Duration::from_micros);
     assert!(timers.into_iter().any(gets_through));
 }

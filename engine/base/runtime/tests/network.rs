@@ -169,7 +169,7 @@ fn a_pause_is_survived_if_it_is_short() {
 }
 
 #[test]
-fn the_end_of_a_process_is_learnt_by_each_transport_in_its_way() {
+fn each_transport_detects_process_exit() {
     for (transport, why) in [
         (Transport::Tcp, Lost::Reset),
         (Transport::Quic, Lost::Silent),
@@ -200,7 +200,7 @@ fn the_end_of_a_process_is_learnt_by_each_transport_in_its_way() {
 }
 
 #[test]
-fn reasons_travel() {
+fn close_and_reset_codes_reach_the_peer() {
     let world = World::new(5);
     let server = world.start(SERVER, ShardId(0), async {
         let listener = listen(PORT, Transport::Quic, None);

@@ -72,7 +72,7 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another_one() {
 
 #[test]
 #[should_panic(expected = "livelock: ")]
-fn a_loop_that_lets_no_time_pass_is_found() {
+fn a_zero_time_loop_is_detected() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
         std::future::poll_fn(|cx| {
@@ -86,7 +86,7 @@ fn a_loop_that_lets_no_time_pass_is_found() {
 
 #[test]
 #[should_panic(expected = "a busy loop is waiting for the clock")]
-fn a_loop_that_watches_the_clock_is_found() {
+fn a_clock_polling_loop_is_detected() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
         let started_at = now();
@@ -112,7 +112,7 @@ fn messages_of_two_shards_come_in_either_order() {
 }
 
 #[test]
-fn time_goes_on_only_when_nothing_can_run() {
+fn time_advances_only_when_no_task_is_runnable() {
     let world = World::new(1);
     let turns = world.start(FIRST, SHARD, async {
         let started_at = now();
@@ -127,7 +127,7 @@ fn time_goes_on_only_when_nothing_can_run() {
 }
 
 #[test]
-fn some_tasks_of_an_overloaded_process_run_late_and_all_in_the_end() {
+fn an_overloaded_process_delays_tasks_but_runs_all() {
     let world = World::new(1);
     let (one_in, longest) = (4, SECOND);
     world.overload(FIRST, Some(Overload { one_in, longest }));
@@ -193,7 +193,7 @@ impl Drop for DropRecorder {
 }
 
 #[test]
-fn a_process_that_is_ended_drops_its_tasks_where_they_ran_and_does_nothing_more() {
+fn a_killed_process_drops_its_tasks_and_stops() {
     for seed in 0..50 {
         let world = World::new(seed);
         let dropped = Rc::<Cell<Option<ExecutorId>>>::default();
@@ -230,7 +230,7 @@ async fn sleep_for(time: Duration) {
 
 #[test]
 #[should_panic(expected = "another thread woke a simulated task")]
-fn a_thread_that_meddles_is_noticed() {
+fn a_wakeup_from_a_foreign_thread_is_detected() {
     let world = World::new(1);
     let (to, from) = flume::bounded::<()>(1);
     world.start(FIRST, SHARD, async move { from.recv_async().await });
@@ -243,7 +243,7 @@ fn a_thread_that_meddles_is_noticed() {
 
 #[test]
 #[should_panic(expected = "no sockets and no files")]
-fn there_are_no_sockets() {
+fn real_sockets_are_unavailable() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async { readable(0).await });
     world.run_for(MILLI);
@@ -251,7 +251,7 @@ fn there_are_no_sockets() {
 
 #[test]
 #[should_panic(expected = "no sockets and no files")]
-fn there_are_no_files() {
+fn real_files_are_unavailable() {
     let world = World::new(1);
     world.start(FIRST, SHARD, async {
         let path = std::path::Path::new("/proc/self/stat");

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn password_changes_are_refused_with_kafka_codes() {
+    fn password_changes_are_rejected_with_kafka_codes() {
         let request = AlterUserScramCredentialsRequest {
             deletions: vec![ScramCredentialDeletion {
                 name: "gone".to_owned(),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_that_salts_comes_to_the_same_keys() {
+    fn client_side_salting_derives_the_same_keys() {
         let password = Secret::from("pä ss,=\"".to_owned());
         let rounds = NonZeroU32::new(4_096).unwrap();
         for (at, change) in for_every_mechanism(&password, [[1; SALT_LEN], [2; SALT_LEN]], rounds)

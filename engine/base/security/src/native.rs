@@ -158,7 +158,7 @@ mod tests {
     use crate::credentials::for_every_mechanism;
 
     #[test]
-    fn passwords_and_rules_come_back_from_their_travel() {
+    fn passwords_and_acls_round_trip() {
         let password = Secret::from("secret".to_owned());
         let rounds = NonZeroU32::new(4_096).unwrap();
         let changes = for_every_mechanism(&password, [[1; 24], [2; 24]], rounds);

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn principals_are_read_as_they_are_written() {
+    fn principals_round_trip() {
         let subject = "User:CN=alice:1,OU=x";
         let parsed: Principal = subject.parse().unwrap();
         assert_eq!(parsed.parts(), ("User", "CN=alice:1,OU=x"));

@@ -124,7 +124,7 @@ fn no_addition_removes_a_restriction() {
 }
 
 #[test]
-fn other_ports_are_no_way_around_a_listener() {
+fn other_ports_do_not_bypass_listener_security() {
     for setup in all_setups() {
         let found = setup.enforcement();
         if matches!(setup.listeners, Listeners::Mixed | Listeners::Authenticated) {

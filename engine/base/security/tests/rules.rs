@@ -148,7 +148,7 @@ fn with_remedies(mut cluster: Cluster, remedies: Vec<Remedy>) -> Rules {
 }
 
 #[test]
-fn the_index_decides_as_a_plain_loop_does() {
+fn the_index_matches_a_linear_scan() {
     let mut random = Rng::with_seed(17);
     let (mut allowed, mut denied) = (0, 0);
     for round in 0..300 {
@@ -209,7 +209,7 @@ fn the_index_decides_as_a_plain_loop_does() {
 
 /// Kafka compares hosts and names literally and case-sensitively.
 #[test]
-fn case_matters() {
+fn matching_is_case_sensitive() {
     let rules = with(&[acl(
         Permission::Allow,
         Operation::Read,
@@ -379,7 +379,7 @@ fn explanations_name_the_rule_and_the_command() {
 }
 
 #[test]
-fn a_connection_forgets_its_verdicts_when_the_rules_change() {
+fn an_acl_change_clears_cached_decisions() {
     let principal = Principal::user("alice");
     let subject = Subject {
         principal: &principal,

@@ -247,7 +247,7 @@ fn refused(answer: &AuthenticateAnswer) -> Option<&LoginFailure> {
 }
 
 #[test]
-fn one_password_opens_every_mechanism() {
+fn one_password_works_with_every_mechanism() {
     let mut broker = Broker::new(0);
     for mechanism in SCRAM {
         let mut session = Session::new();
@@ -289,7 +289,7 @@ fn wrong_passwords_and_unknown_users_look_alike() {
 }
 
 #[test]
-fn good_passwords_are_remembered_until_the_user_has_another() {
+fn verified_passwords_are_cached_until_changed() {
     let mut broker = Broker::new(0);
     let try_it = |broker: &mut Broker, password: &str| {
         let (answer, was_checked) = broker.plain(&mut Session::new(), ALICE, password);
@@ -315,7 +315,7 @@ fn good_passwords_are_remembered_until_the_user_has_another() {
 
 /// Otherwise a user could start logins before a password change and complete them afterwards.
 #[test]
-fn a_password_that_was_changed_during_the_login_is_wrong() {
+fn a_password_change_during_login_fails_the_login() {
     for mechanism in SCRAM {
         let mut broker = Broker::new(0);
         let mut session = Session::new();
@@ -343,7 +343,7 @@ fn a_password_that_was_changed_during_the_login_is_wrong() {
 }
 
 #[test]
-fn nothing_of_a_malformed_message_is_taken_for_a_name() {
+fn a_malformed_message_yields_no_user_name() {
     let broker = Broker::new(0);
     let claimed = |mechanism, message: &[u8]| {
         let mut session = Session::new();
@@ -367,7 +367,7 @@ fn nothing_of_a_malformed_message_is_taken_for_a_name() {
 
 /// CVE-2017-12610.
 #[test]
-fn impersonation_is_refused() {
+fn impersonation_is_rejected() {
     let mut broker = Broker::new(0);
     broker.set_password("alice", "p");
     for (mechanism, message) in [
@@ -506,7 +506,7 @@ fn a_client_authenticated_by_other_means_cannot_log_in() {
 }
 
 #[test]
-fn a_login_ends_and_is_renewed_by_the_same_user_in_the_same_way() {
+fn reauthentication_requires_the_same_user_and_mechanism() {
     let mut broker = Broker::new(60_000);
     broker.set_password("bob", "p");
     let fetch = ApiKey::Fetch.key();
@@ -557,7 +557,7 @@ fn a_login_ends_and_is_renewed_by_the_same_user_in_the_same_way() {
 
 /// KAFKA-13848: also where no lifetime is configured.
 #[test]
-fn the_end_of_a_token_is_the_end_of_the_session() {
+fn a_session_expires_with_its_token() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
@@ -578,7 +578,7 @@ fn the_end_of_a_token_is_the_end_of_the_session() {
 }
 
 #[test]
-fn a_bad_token_is_answered_twice() {
+fn an_invalid_token_gets_an_error_challenge_and_then_fails() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
@@ -609,7 +609,7 @@ fn a_deleted_user_loses_its_sessions() {
 }
 
 #[test]
-fn nothing_of_a_login_is_in_its_text() {
+fn credentials_are_redacted() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);

@@ -207,7 +207,7 @@ fn each_waiver_skips_only_its_own_claim() {
 }
 
 #[test]
-fn unsigned_tokens_and_those_with_a_shared_secret_are_none() {
+fn unsigned_and_hmac_tokens_are_rejected() {
     for algorithm in ["none", "None", "NONE", "", "HS256", "HS512", "rs512"] {
         for kid in ["ed", "rsa", "shared"] {
             let header = json!({"alg": algorithm, "kid": kid});
@@ -238,7 +238,7 @@ fn unsigned_tokens_and_those_with_a_shared_secret_are_none() {
 }
 
 #[test]
-fn every_claim_counts() {
+fn every_claim_is_validated() {
     let header = json!({"alg": "EdDSA", "kid": "ed"});
     let with = |name: &str, value: Value| {
         let mut claims = claims();
@@ -289,7 +289,7 @@ fn a_new_key_is_requested_by_name() {
 }
 
 #[test]
-fn nothing_is_checked_without_rules_and_keys() {
+fn validation_requires_rules_and_keys() {
     let parse = |json: Value| KeySet::from_json(json.to_string().as_bytes()).map(drop);
     assert_eq!(parse(json!({"keys": []})), Err(KeySetError::NoneUsable));
     assert_eq!(

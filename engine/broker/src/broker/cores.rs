@@ -22,7 +22,7 @@ pub(crate) fn allowed() -> io::Result<Vec<usize>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn there_is_at_least_the_core_that_runs_this() {
+    fn at_least_one_core_is_available() {
         assert!(!super::allowed().unwrap().is_empty());
     }
 }

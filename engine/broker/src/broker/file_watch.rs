@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_followed_however_it_is_replaced() {
+    fn every_kind_of_file_replacement_is_detected() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         let sees = watch(at("tls/cert"));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_of_kubernetes_is_followed() {
+    fn a_kubernetes_secret_update_is_detected() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         symlink("..data/cert", at("cert")).unwrap();
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_of_links_ends() {
+    fn a_symlink_loop_terminates() {
         let root = tempfile::tempdir().unwrap();
         symlink("loop", root.path().join("loop")).unwrap();
         let last = steps(&root.path().join("loop")).pop().unwrap();

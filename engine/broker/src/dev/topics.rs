@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_as_people_write_them() {
+    fn topic_specifications_are_parsed() {
         let text =
             "# of the shop\n\norders:3 retention.ms=1000 cleanup.policy=compact,delete\n  users\n";
         let topics = parse_lines(text).unwrap();

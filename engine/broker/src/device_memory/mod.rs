@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_for_a_device_is_ours() {
+    fn only_device_aligned_layouts_use_the_allocator() {
         assert_eq!(units(layout(ALIGN - 1)), None);
         assert_eq!(units(layout(ALIGN)), Some((Class::Small, 1)));
         assert_eq!(units(layout(LARGE_FROM - 1)), Some((Class::Small, 16)));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_do_not_overlap_and_chunks_go_back_when_they_are_free() {
+    fn buffers_do_not_overlap_and_free_chunks_are_released() {
         deal_out(Class::Large, 60, LARGE_FROM..=CHUNK / 2);
         deal_out(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
     }
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_that_were_made_ready_are_used_first_and_go_back() {
+    fn preallocated_chunks_are_used_first_and_released() {
         std::thread::spawn(|| {
             assert!(!lacks_chunks(), "no buffer has been requested yet");
             // SAFETY: the layout is not empty.

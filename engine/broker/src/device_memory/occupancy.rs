@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_chunk_with_room_is_taken_from() {
+    fn allocation_uses_the_lowest_chunk_with_room() {
         let mut occupancy = Occupancy::new();
         (1..=3).for_each(|chunk| occupancy.add(chunk));
         assert_eq!(occupancy.take(120), Some((1, 0)));

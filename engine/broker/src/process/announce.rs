@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ready_line_leaves_out_what_does_not_listen() {
+    fn the_ready_line_omits_disabled_listeners() {
         let mut listening = on("127.0.0.1:4000");
         assert_eq!(ready_line(listening), "ready quic=127.0.0.1:4000");
         listening.http = Some("[::1]:5000".parse().unwrap());

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_have_half_of_what_is_free_and_shards_the_same() {
+    fn shards_share_half_of_free_memory_equally() {
         let now = Instant::now();
         let shares = grown(now, 8 * GIB, u64::MAX);
         assert!(shares.held() <= 4 * GIB && shares.held() > 4 * GIB - 3 * STEP);
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn new_memory_takes_a_small_part_of_a_core() {
+    fn memory_growth_uses_little_cpu() {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
         shares.lacks(now, 0, 1);

@@ -105,7 +105,7 @@ async fn traces_are_sent_although_metrics_are_rejected() {
 }
 
 #[test]
-fn a_hanging_collector_holds_neither_a_shard_nor_the_shutdown() {
+fn a_hung_collector_blocks_neither_shards_nor_shutdown() {
     let (mut rig, collector) = start(None);
     let mut hanging = Export::next(&collector);
     assert!(get(&rig, "/healthz").starts_with("HTTP/1.1 200"));

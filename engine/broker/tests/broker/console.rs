@@ -141,7 +141,7 @@ async fn filled() -> Rig {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_route_has_its_answer() {
+async fn every_route_responds() {
     let rig = filled().await;
     let session = json!({"user": null, "may_change": true, "why_not": null, "logins": false, "sees_all": true});
     assert_eq!(get(&rig, "session"), session);
@@ -545,7 +545,7 @@ async fn following_delivers_new_records() {
 }
 
 #[test]
-fn foreign_pages_are_refused() {
+fn cross_origin_requests_are_rejected() {
     let rig = Rig::start();
     let topic = json!({"name": "t"}).to_string();
     let port = rig.broker().http().unwrap().port();
@@ -610,7 +610,7 @@ fn a_browser_gets_the_console_at_any_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_clients_log_in_so_does_the_console() {
+async fn the_console_requires_login_on_a_secured_cluster() {
     let rig = filled().await;
     let client = rig.client().await;
     client

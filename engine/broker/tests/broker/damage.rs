@@ -16,7 +16,7 @@ fn segment(rig: &Rig) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_batch_costs_that_batch() {
+async fn corruption_loses_only_the_affected_batch() {
     let mut rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();

@@ -27,7 +27,7 @@ async fn rig_with_topic() -> (Rig, LogId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_cross_to_the_owner_and_back_in_order() {
+async fn frames_are_forwarded_to_the_owner_in_order() {
     let (rig, log) = rig_with_topic().await;
     let raw = wrong(&rig, log).await;
     let (mut produce, opened) = raw.produce(log, Acks::All).await;
@@ -90,7 +90,7 @@ async fn an_unread_stream_delays_no_other_and_resumes_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_cross_too() {
+async fn errors_are_forwarded() {
     let (rig, log) = rig_with_topic().await;
     let raw = wrong(&rig, log).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
@@ -111,7 +111,7 @@ async fn errors_cross_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_are_answered_by_the_owner() {
+async fn requests_are_handled_by_the_owner() {
     let (rig, log) = rig_with_topic().await;
     let raw = wrong(&rig, log).await;
     let Response::Partition(state) = raw.request(&Request::DescribePartition { log }).await else {
@@ -127,7 +127,7 @@ async fn requests_are_answered_by_the_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_topic_reaches_forwarded_streams() {
+async fn topic_deletion_ends_forwarded_streams() {
     let (rig, log) = rig_with_topic().await;
     let raw = wrong(&rig, log).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
@@ -144,7 +144,7 @@ async fn the_end_of_a_topic_reaches_forwarded_streams() {
 /// Two shards that forward to each other each hold their received data until the other has stored
 /// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shards_that_forward_to_each_other_do_not_wait_for_each_others_memory() {
+async fn mutual_forwarding_does_not_deadlock_on_memory() {
     const FRAMES: u64 = 40;
     let rig = Rig::start_with(|config| config.shard_memory_bytes = ByteSize(400 << 10));
     let client = rig.client().await;
@@ -186,7 +186,7 @@ async fn shards_that_forward_to_each_other_do_not_wait_for_each_others_memory() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn under_a_memory_limit_an_unread_stream_gives_way_to_others() {
+async fn an_unread_stream_releases_memory_under_pressure() {
     let rig = Rig::start_with(|config| {
         config.budgets.responses = Some(ByteSize(256 << 10));
         config.budgets.buffers = Some(ByteSize(4 << 20));

@@ -109,7 +109,7 @@ fn the_broker_reports_on_its_cluster_disk_and_process() {
 }
 
 #[test]
-fn the_list_of_pages_leads_to_all_others() {
+fn the_index_links_to_all_pages() {
     let rig = Rig::start();
     let index = get(&rig, "/");
     assert!(index.starts_with("HTTP/1.1 200"), "{index}");
@@ -124,7 +124,7 @@ fn the_list_of_pages_leads_to_all_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_partition_is_named_and_takes_no_broker_away() {
+async fn a_damaged_partition_is_reported_and_the_broker_stays_ready() {
     let mut rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("orders", Some(1), &[]).await.unwrap();

@@ -70,7 +70,7 @@ pub(crate) fn code<T>(answered: Result<T, ClientError>) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_grants_exactly_the_rights_of_its_user() {
+async fn a_login_grants_exactly_the_permissions_of_its_user() {
     let rig = Rig::start();
     let local = rig.client().await;
     local.create_topic("t", Some(2), &[]).await.unwrap();
@@ -122,7 +122,7 @@ async fn a_login_grants_exactly_the_rights_of_its_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_end_when_their_right_does_and_connections_with_their_user() {
+async fn revocation_ends_streams_and_user_deletion_closes_connections() {
     let rig = Rig::start();
     let local = rig.client().await;
     // One partition per shard, so that at least one request is forwarded.

@@ -136,7 +136,7 @@ async fn counts_are_never_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_is_recorded_from_the_first_question_on() {
+async fn topic_recording_starts_with_the_first_query() {
     let rig = Rig::start();
     let client = rig.client().await;
     for topic in ["watched", "other"] {
@@ -162,7 +162,7 @@ async fn a_topic_is_recorded_from_the_first_question_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn few_topics_are_watched_at_a_time() {
+async fn watched_topics_are_limited() {
     let rig = Rig::start();
     let client = rig.client().await;
     for n in 0..9 {

@@ -339,7 +339,7 @@ fn an_outdated_shard_count_does_not_misroute_connections() {
 }
 
 #[test]
-fn messages_arrive_in_order_and_requests_are_answered() {
+fn messages_arrive_in_order_and_requests_get_responses() {
     run(|| async {
         let authority = Authority::new("ours");
         let called = Called::start(&identity(&authority, TWO), 2, 0);
@@ -373,7 +373,7 @@ fn messages_arrive_in_order_and_requests_are_answered() {
 }
 
 #[test]
-fn a_stream_that_was_refused_is_opened_again() {
+fn a_stream_that_was_rejected_is_opened_again() {
     run(|| async {
         let authority = Authority::new("ours");
         let called = Called::start(&identity(&authority, TWO), 1, 0);
@@ -430,7 +430,7 @@ impl RunningBroker {
 }
 
 #[test]
-fn a_broker_that_comes_back_is_reached_again() {
+fn a_restarted_broker_is_reconnected() {
     let authority = Authority::new("ours");
     let two = identity(&authority, TWO);
     let running = RunningBroker::begin(&two, 0);
@@ -477,7 +477,7 @@ fn a_broker_that_comes_back_is_reached_again() {
 }
 
 #[test]
-fn a_peer_that_falls_silent_is_given_up() {
+fn an_unresponsive_peer_is_disconnected() {
     let authority = Authority::new("ours");
     let two = identity(&authority, TWO);
     let (addr_sender, addr) = flume::bounded(1);
@@ -509,7 +509,7 @@ fn a_peer_that_falls_silent_is_given_up() {
 }
 
 #[test]
-fn a_peer_with_the_wrong_identity_is_refused() {
+fn a_peer_with_the_wrong_identity_is_rejected() {
     run(|| async {
         let authority = Authority::new("ours");
         let three = BrokerId(3);

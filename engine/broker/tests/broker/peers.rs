@@ -164,7 +164,7 @@ async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_alone_has_no_peers() {
+async fn a_standalone_broker_has_no_peers() {
     let rig = Rig::start();
     let raw = Raw::connect(rig.addr(), 0, 2).await;
     assert_is_no_peer(&raw, TWO, CLUSTER).await;
@@ -181,7 +181,7 @@ async fn an_unauthenticated_peer_is_not_treated_as_a_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_lies_about_itself_is_refused() {
+async fn a_peer_with_a_false_identity_is_rejected() {
     let authority = Authority::new("ours");
     let rig = member(&authority);
     let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
@@ -254,7 +254,7 @@ async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_malformed_inter_broker_request_is_refused() {
+async fn a_malformed_inter_broker_request_is_rejected() {
     const INVALID: ErrorCode = ErrorCode::InvalidRequest;
     let authority = Authority::new("ours");
     let rig = member(&authority);

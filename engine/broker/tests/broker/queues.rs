@@ -188,7 +188,7 @@ async fn an_interrupted_redrive_repeats_no_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_copy_brings_back_a_deleted_record() {
+async fn only_a_copy_can_redrive_a_deleted_record() {
     let (_rig, client) = start(1).await;
     reject(&client, 1).await;
     client
@@ -235,7 +235,7 @@ async fn only_a_copy_brings_back_a_deleted_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_that_fits_only_compressed_is_copied_and_sent_back() {
+async fn a_record_that_fits_only_compressed_is_copied_and_redriven() {
     let (rig, client) = start(0).await;
     let copy = [("errors.deadletterqueue.copy.record.enable", Some("true"))];
     client.alter_queue("workers", &copy).await.unwrap();
@@ -269,7 +269,7 @@ async fn a_record_that_fits_only_compressed_is_copied_and_sent_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_letter_cannot_direct_a_redrive_to_another_topic() {
+async fn a_dead_letter_cannot_redirect_a_redrive() {
     let (_rig, client) = start(0).await;
     client.create_topic("payments", Some(1), &[]).await.unwrap();
     let mut letter = ProducerRecord::new("value");
@@ -292,7 +292,7 @@ async fn a_letter_cannot_direct_a_redrive_to_another_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delay_is_refused_on_a_topic_that_would_ignore_it() {
+async fn a_delay_is_rejected_on_a_topic_that_would_ignore_it() {
     let (_rig, client) = start(0).await;
     let record = ProducerRecord::new("later").deliver_after(Duration::from_secs(60));
     let error = producer(&client, "jobs")

@@ -39,7 +39,7 @@ async fn assert_serves(rig: &Rig, raw: &Raw, log: LogId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_topics_and_partitions_are_named() {
+async fn unknown_topics_and_partitions_are_reported() {
     let (rig, raw, log) = rig_with_topic(&[]).await;
     let beyond = LogId {
         partition: PartitionId(1),
@@ -95,7 +95,7 @@ async fn clients_cannot_address_companion_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_offset_out_of_range_is_refused() {
+async fn an_offset_out_of_range_is_rejected() {
     let (_rig, raw, log) = rig_with_topic(&[]).await;
     let open = ConsumeOpen {
         log,
@@ -106,7 +106,7 @@ async fn an_offset_out_of_range_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openings_that_do_not_hold_are_refused() {
+async fn invalid_stream_headers_are_rejected() {
     let (rig, raw, log) = rig_with_topic(&[]).await;
     let good = millrace_wire::encode(
         StreamKind::Produce,
@@ -153,7 +153,7 @@ async fn openings_that_do_not_hold_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_frame_is_acknowledged_with_its_error_and_the_stream_goes_on() {
+async fn a_rejected_frame_returns_an_error_and_the_stream_continues() {
     let (rig, raw, log) = rig_with_topic(&[("max.message.bytes", "1024")]).await;
     let (mut stream, opened) = raw.produce(log, Acks::All).await;
     assert_eq!(opened.max_message_bytes, 1024);
@@ -221,7 +221,7 @@ async fn a_broken_header_ends_the_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_ends_within_a_frame_has_lost_it() {
+async fn a_truncated_last_frame_is_discarded() {
     let (rig, raw, log) = rig_with_topic(&[]).await;
     let bytes = frame(log, &["half"], None);
     for cut in [1, 64, bytes.len() - 1] {

@@ -681,7 +681,7 @@ async fn start() -> (Rig, Cast) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_request_requires_exactly_the_rights_in_the_table() {
+async fn each_request_requires_exactly_the_permissions_in_the_table() {
     let (_rig, mut cast) = start().await;
     for api in NATIVE_APIS {
         let log = cast.prepare().await;
@@ -700,7 +700,7 @@ async fn each_request_requires_exactly_the_rights_in_the_table() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_right_does_not_apply_to_a_partly_received_request() {
+async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
     let (_rig, cast) = start().await;
     let log = cast.prepare().await;
     let create = &samples(NativeApi::CreateTopic, log)[0];

@@ -13,7 +13,7 @@ fn lines(count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_compression_comes_back_as_it_went_in() {
+async fn every_compression_codec_round_trips() {
     let rig = Rig::start();
     let client = rig.client().await;
     let all = [
@@ -37,7 +37,7 @@ async fn every_compression_comes_back_as_it_went_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_consumer_is_handed_what_comes_and_that_is_timed() {
+async fn delivery_to_a_waiting_consumer_is_timed() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
@@ -88,7 +88,7 @@ async fn every_partition_has_its_own_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_acknowledgements_and_with_write_caching_it_arrives_too() {
+async fn records_arrive_without_acks_and_with_write_caching() {
     let rig = Rig::start();
     let client = rig.client().await;
     for (topic, acks, caching) in [("none", Acks::None, "false"), ("cached", Acks::All, "true")] {

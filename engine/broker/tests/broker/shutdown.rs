@@ -95,7 +95,7 @@ fn segment(directory: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_metadata_is_no_start_and_holds_nothing() {
+async fn damaged_metadata_fails_startup_and_releases_resources() {
     let mut rig = Rig::start();
     let client = rig.client().await;
     for number in 0..10 {

@@ -16,7 +16,7 @@ fn value(number: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_that_never_reads_costs_nothing_and_can_start_reading() {
+async fn a_stalled_consumer_holds_no_resources_and_can_resume() {
     let rig = Rig::start();
     let client = rig.client().await;
     client
@@ -38,7 +38,7 @@ async fn a_consumer_that_never_reads_costs_nothing_and_can_start_reading() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_that_never_end_do_not_stop_others() {
+async fn incomplete_frames_do_not_block_other_clients() {
     let rig = Rig::start_with(|config| config.shard_memory_bytes = ByteSize(8 << 20));
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();

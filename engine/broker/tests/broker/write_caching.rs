@@ -49,14 +49,14 @@ async fn none_is_refused(rig: &Rig, log: LogId, shard: u8) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_without_a_pause_waits_and_is_not_refused() {
+async fn a_saturating_producer_gets_backpressure() {
     let (rig, log) = rig_with_topic().await;
     let owner = log.shard(rig.broker().shards()).0;
     none_is_refused(&rig, log, owner).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nor_is_one_whose_frames_cross_to_the_owner() {
+async fn a_saturating_forwarded_producer_gets_backpressure() {
     let (rig, log) = rig_with_topic().await;
     let shards = rig.broker().shards();
     let other = (log.shard(shards).0 + 1) % shards.get();

@@ -58,7 +58,7 @@ fn create(kafka: &mut Kafka, topics: &[CreatableTopic]) -> Vec<ErrorCode> {
 }
 
 #[test]
-fn topics_are_refused_as_kafka_refuses_them_and_so_by_a_dry_run() {
+fn topic_creation_errors_match_kafka_also_in_a_dry_run() {
     let (_rig, mut kafka) = start();
     assert_eq!(create(&mut kafka, &[topic("a.b_c")]), [ErrorCode::None]);
     let assigned = |name: &str, replicas: &[&[i32]]| CreatableTopic {
@@ -128,7 +128,7 @@ fn topics_are_refused_as_kafka_refuses_them_and_so_by_a_dry_run() {
 }
 
 #[test]
-fn of_a_setting_that_is_named_twice_the_last_value_counts() {
+fn the_last_value_of_a_duplicate_setting_applies() {
     let (_rig, mut kafka) = start();
     let config = |value: &str| CreatableTopicConfig {
         name: "retention.ms".to_owned(),
@@ -151,7 +151,7 @@ fn of_a_setting_that_is_named_twice_the_last_value_counts() {
 }
 
 #[test]
-fn partitions_are_refused_by_a_dry_run_too() {
+fn partitions_are_rejected_by_a_dry_run_too() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let mut grow = |name: &str, count, replicas: Option<i32>| {

@@ -277,7 +277,7 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
 }
 
 #[test]
-fn an_issuer_closes_the_port_and_its_logins_are_not_refused_without_keys() {
+fn an_issuer_closes_the_port_and_its_logins_are_not_rejected_without_keys() {
     let (rig, mut config) = start(|_| {});
     assert!(is_served(&mut connect(&rig)));
     let missing = format!("file://{}/missing.json", rig.data_dir().display());

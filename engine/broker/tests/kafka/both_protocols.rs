@@ -56,7 +56,7 @@ fn deleted_by_kafka(kafka: &mut Kafka, name: &str) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_refused_alike() {
+async fn topic_errors_match_in_both_protocols() {
     let (_rig, client, mut kafka) = start().await;
     client.create_topic("taken", None, &[]).await.unwrap();
     for (name, settings, code) in [
@@ -109,7 +109,7 @@ async fn a_topic_that_cannot_grow_keeps_its_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_are_deleted_and_found_alike_on_every_shard() {
+async fn record_deletion_and_lookup_match_on_every_shard() {
     let (_rig, client, mut kafka) = start().await;
     let topic = client.create_topic("t", Some(2), &[]).await.unwrap();
     let delete = |kafka: &mut Kafka, partition_index, offset| {

@@ -141,7 +141,7 @@ fn a_super_user_with_a_certificate_creates_the_first_user_and_deletes_the_last()
 }
 
 #[test]
-fn the_last_user_stays_if_it_keeps_the_cluster_closed() {
+fn the_last_user_of_a_secured_cluster_cannot_be_deleted() {
     let fixture = Fixture::start(|_| {});
     let mut operator = fixture.connect("KAFKA", "operator");
     assert_eq!(give_password(&mut operator, "billing"), ErrorCode::None);

@@ -60,7 +60,7 @@ fn alter(kafka: &mut Kafka, changes: &[(&str, i8, &str)]) -> ErrorCode {
 }
 
 #[test]
-fn a_policy_is_a_list_with_a_default_in_the_broker() {
+fn cleanup_policy_is_a_list_with_a_broker_default() {
     let rig = Rig::start_with(|config| config.log_cleaner_ratio = "0.25".to_owned());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -91,7 +91,7 @@ fn a_policy_is_a_list_with_a_default_in_the_broker() {
 }
 
 #[test]
-fn lags_that_a_topic_has_already_count_when_another_is_changed() {
+fn compaction_lags_are_validated_against_existing_values() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

@@ -36,7 +36,7 @@ fn compressed(compression: Compression) -> BatchSpec {
 }
 
 #[test]
-fn a_batch_is_refused_for_records_without_a_key_and_these_are_named() {
+fn records_without_a_key_are_rejected_and_reported() {
     let (_rig, mut kafka) = start();
     let records = [
         (Some("k"), Some("v")),
@@ -67,7 +67,7 @@ fn a_batch_is_refused_for_records_without_a_key_and_these_are_named() {
 }
 
 #[test]
-fn batches_that_take_long_to_be_looked_at_keep_their_order() {
+fn slow_validation_preserves_batch_order() {
     let (_rig, mut kafka) = start();
     let long = "x".repeat(400 << 10);
     let mut ids = Vec::new();
@@ -95,7 +95,7 @@ fn batches_that_take_long_to_be_looked_at_keep_their_order() {
 }
 
 #[test]
-fn an_unreadable_batch_is_refused() {
+fn an_unreadable_batch_is_rejected() {
     let (_rig, mut kafka) = start();
     let long = "\0".repeat(1 << 20);
     let whole = keyed(&[(Some("k"), Some(&long))], &compressed(Compression::Gzip));
@@ -113,7 +113,7 @@ fn an_unreadable_batch_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn native_producers_learn_it_too_and_a_topic_may_change_its_mind() {
+async fn key_validation_covers_native_producers_and_policy_changes() {
     let rig = Rig::start();
     let client = rig.client().await;
     let compact = [("cleanup.policy", "compact")];
@@ -179,7 +179,7 @@ fn read_all(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_each_key_the_newest_record_stays_for_consumers_of_both_protocols() {
+async fn both_protocols_read_the_latest_record_of_each_key() {
     let mut rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", Some(1), &COMPACTED).await.unwrap();

@@ -67,7 +67,7 @@ fn connections_over_the_limit_are_closed() {
 }
 
 #[test]
-fn their_number_can_be_changed_while_the_broker_runs() {
+fn the_connection_limit_is_dynamic() {
     let rig = Rig::start_with(|config| {
         config.cores = millrace_engine::config::Cores::Count(1.try_into().unwrap());
     });
@@ -83,7 +83,7 @@ fn their_number_can_be_changed_while_the_broker_runs() {
 }
 
 #[test]
-fn idle_connections_are_closed_and_those_that_wait_for_an_answer_are_not() {
+fn idle_timeout_skips_connections_with_pending_requests() {
     let rig = Rig::start_with(|config| {
         config.connections_max_idle = Period(Duration::from_millis(300));
     });
@@ -130,7 +130,7 @@ fn a_client_that_never_reads_costs_little_and_does_not_affect_others() {
 }
 
 #[test]
-fn a_client_that_reads_late_gets_every_answer_in_order() {
+fn a_client_that_reads_late_gets_every_response_in_order() {
     let rig = Rig::start();
     let mut kafka = connect(&rig);
     kafka.topic("t");
@@ -152,7 +152,7 @@ fn a_client_that_reads_late_gets_every_answer_in_order() {
 
 /// Pipelines requests with lengths near the broker's read size, split at arbitrary points.
 #[test]
-fn frames_are_found_however_their_bytes_arrive() {
+fn fragmented_frames_are_reassembled() {
     let rig = Rig::start();
     let mut kafka = connect(&rig);
     kafka.topic("t");
@@ -211,7 +211,7 @@ fn shutdown_completes_started_requests_and_closes() {
 }
 
 #[test]
-fn a_client_that_sends_no_more_is_still_answered() {
+fn a_half_closed_connection_gets_its_responses() {
     let rig = Rig::start();
     let mut kafka = connect(&rig);
     kafka.topic("t");

@@ -145,7 +145,7 @@ async fn a_native_producer_gets_tickets_and_cannot_forge_them_or_the_cursor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_comes_twice_after_delete_records_has_emptied_the_visible_log() {
+async fn delete_records_causes_no_duplicate_delivery() {
     let (mut rig, mut kafka) = start(&[]);
     let client = rig.client().await;
     let log = log_of(&client, TOPIC, 0).await;

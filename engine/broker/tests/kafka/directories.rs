@@ -86,7 +86,7 @@ fn read(rig: &Rig, partition: i32) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn a_single_directory_is_joined_by_others() {
+fn directories_can_be_added_to_a_single_directory() {
     let mut rig = Rig::start_with(|config| use_directories(config, &["data"]));
     produce(&[&rig], "t", "old");
     rig.shut_down();
@@ -102,7 +102,7 @@ fn a_single_directory_is_joined_by_others() {
 }
 
 #[test]
-fn an_unmounted_directory_is_offline_and_whole_when_it_returns() {
+fn an_unmounted_directory_is_offline_and_returns_intact() {
     let mut rig = Rig::start_with(|config| {
         three_directories(config);
         config.journal = JournalUse::On;

@@ -47,7 +47,7 @@ fn connect(rig: &Rig) -> Kafka {
 }
 
 #[test]
-fn old_records_are_there_until_the_next_check() {
+fn expired_records_remain_until_the_retention_check() {
     let rig = Rig::start_with(|config| config.num_partitions = 1.try_into().unwrap());
     let mut kafka = connect(&rig);
     kafka.topic("t");
@@ -60,7 +60,7 @@ fn old_records_are_there_until_the_next_check() {
 }
 
 #[test]
-fn the_check_removes_them_and_young_ones_protect_what_shares_their_segment() {
+fn retention_deletes_only_fully_expired_segments() {
     let rig = Rig::start_with(|config| {
         config.num_partitions = 2.try_into().unwrap();
         config.log_retention_check = Period(Duration::from_millis(300));
@@ -192,7 +192,7 @@ fn delete(kafka: &mut Kafka, topic: &str, offset: i64) -> ErrorCode {
 }
 
 #[test]
-fn tables_lose_no_records_by_request() {
+fn delete_records_is_rejected_for_compacted_topics() {
     let rig = Rig::start();
     let mut kafka = connect(&rig);
     for (name, policy, code) in [

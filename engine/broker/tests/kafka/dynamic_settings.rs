@@ -92,7 +92,7 @@ fn sources(setting: &DescribeConfigsResourceResult) -> Vec<i8> {
 }
 
 #[test]
-fn a_brokers_settings_count_at_once_and_after_a_restart() {
+fn broker_settings_apply_immediately_and_survive_a_restart() {
     let mut rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -130,7 +130,7 @@ fn a_brokers_settings_count_at_once_and_after_a_restart() {
 }
 
 #[test]
-fn invalid_settings_are_refused_with_kafka_codes() {
+fn invalid_settings_are_rejected_with_kafka_codes() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

@@ -65,7 +65,7 @@ fn an_append_to_any_partition_on_any_shard_ends_a_wait() {
 }
 
 #[test]
-fn a_wait_lasts_until_there_are_enough_bytes() {
+fn a_fetch_waits_for_min_bytes() {
     let (rig, mut kafka) = start(2);
     let mut producer = connect(&rig);
     let one = batch(&["x"]).len();
@@ -85,7 +85,7 @@ fn a_wait_lasts_until_there_are_enough_bytes() {
 }
 
 #[test]
-fn a_wait_ends_with_its_time_and_without_one_there_is_none() {
+fn a_fetch_waits_at_most_max_wait() {
     let (_rig, mut kafka) = start(1);
     let waiting = |max_wait_ms, min_bytes| FetchRequest {
         max_wait_ms,
@@ -103,7 +103,7 @@ fn a_wait_ends_with_its_time_and_without_one_there_is_none() {
 }
 
 #[test]
-fn the_first_batch_comes_whole_and_the_limits_hold_for_the_rest() {
+fn only_the_first_batch_may_exceed_the_size_limits() {
     let (_rig, mut kafka) = start(2);
     let long = "x".repeat(10_000);
     for partition in 0..2 {
@@ -193,7 +193,7 @@ fn offsets_inside_of_batches_and_at_the_end_are_served_and_others_are_out_of_ran
 }
 
 #[test]
-fn errors_come_at_once_and_for_their_partition_only() {
+fn partition_errors_are_returned_immediately() {
     let (mut rig, _) = start(1);
     // Restart to create an earlier epoch.
     rig.shut_down();
@@ -263,7 +263,7 @@ fn a_topic_that_is_deleted_ends_the_wait_of_its_consumers() {
 }
 
 #[test]
-fn a_request_behind_a_waiting_fetch_ends_its_wait_and_is_answered_after_it() {
+fn a_pipelined_request_completes_a_waiting_fetch_in_order() {
     let (_rig, mut kafka) = start(2);
     let patient = FetchRequest {
         max_wait_ms: i32::MAX,

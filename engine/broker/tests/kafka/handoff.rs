@@ -62,7 +62,7 @@ fn a_connection_moves_once_and_everything_stays_in_order() {
 }
 
 #[test]
-fn a_client_of_both_shards_is_served_wherever_it_is() {
+fn a_client_of_two_shards_is_served_from_either() {
     let (rig, mut connections) = start(10_000);
     let kafka = &mut connections[0];
     for round in 0..20 {
@@ -75,7 +75,7 @@ fn a_client_of_both_shards_is_served_wherever_it_is() {
 }
 
 #[test]
-fn a_place_is_taken_where_a_connection_was_accepted_and_free_when_it_ends() {
+fn a_moved_connection_frees_its_slot_on_the_accepting_shard() {
     // Two for each shard.
     let rig = Rig::start_with(|config| config.max_connections = 4.try_into().unwrap());
     for _ in 0..50 {

@@ -39,7 +39,7 @@ fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
 const NO_CLIENT: [u8; 2] = [0xFF, 0xFF];
 
 #[test]
-fn the_connection_of_a_frame_that_is_no_request_is_closed_and_others_go_on() {
+fn an_invalid_frame_closes_only_its_connection() {
     let (rig, mut other) = start();
     other.topic("t");
     let huge_array = [&NO_CLIENT[..], &[0x7F, 0xFF, 0xFF, 0xFF]].concat();
@@ -129,7 +129,7 @@ fn garbage_of_any_kind_is_survived() {
 }
 
 #[test]
-fn frames_cut_anywhere_are_put_together_and_a_client_that_leaves_inside_of_one_is_forgotten() {
+fn fragmented_frames_are_reassembled_and_partial_ones_discarded() {
     let (rig, mut kafka) = start();
     let (_, bytes) = kafka.frame(12, &MetadataRequest::default().into());
     for step in [1, 3, 7] {
@@ -148,7 +148,7 @@ fn frames_cut_anywhere_are_put_together_and_a_client_that_leaves_inside_of_one_i
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered_in_the_oldest_form() {
+fn an_unknown_api_versions_version_gets_a_v0_response() {
     let (_rig, mut kafka) = start();
     kafka
         .stream()
@@ -179,7 +179,7 @@ fn versions(kafka: &mut Kafka, version: i16, name: &str) -> ApiVersionsResponse 
 }
 
 #[test]
-fn versions_are_offered_in_every_version_and_only_to_software_with_a_name() {
+fn api_versions_validates_the_client_software_name() {
     let (_rig, mut kafka) = start();
     for version in 0..=4 {
         let response = versions(&mut kafka, version, "rig");
@@ -193,7 +193,7 @@ fn versions_are_offered_in_every_version_and_only_to_software_with_a_name() {
 }
 
 #[test]
-fn bytes_behind_a_message_are_passed_over() {
+fn trailing_bytes_are_ignored() {
     let (_rig, mut kafka) = start();
     kafka
         .stream()
@@ -211,7 +211,7 @@ fn requests_before_api_versions_are_served() {
 }
 
 #[test]
-fn promises_of_long_frames_hold_little_memory() {
+fn large_declared_frame_lengths_reserve_little_memory() {
     let rig = Rig::start_with(|config| {
         config.shard_memory_bytes = millrace_engine::config::ByteSize(32 << 20);
     });
@@ -230,7 +230,7 @@ fn promises_of_long_frames_hold_little_memory() {
 }
 
 #[test]
-fn a_frame_longer_than_the_memory_budget_is_read_in_its_turn() {
+fn a_frame_above_the_memory_budget_is_eventually_read() {
     let rig = Rig::start_with(|config| {
         config.shard_memory_bytes = millrace_engine::config::ByteSize(4 << 20);
         config.message_max_bytes = millrace_engine::config::ByteSize(40 << 20);

@@ -59,7 +59,7 @@ fn allow_from(admin: &mut Kafka, host: &str) {
 }
 
 #[test]
-fn a_rule_for_a_host_holds_however_the_client_comes() {
+fn a_host_acl_applies_over_ipv4_and_ipv6() {
     if !has_ipv6() {
         return;
     }

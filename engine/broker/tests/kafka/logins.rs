@@ -75,7 +75,7 @@ fn alter(kafka: &mut Kafka, request: AlterUserScramCredentialsRequest) -> ErrorC
 }
 
 #[test]
-fn the_first_user_closes_the_cluster_and_gets_in() {
+fn the_first_user_enables_authentication_and_can_log_in() {
     let mut rig = Rig::start();
     let mut before = connect(&rig);
     before.topic("t");

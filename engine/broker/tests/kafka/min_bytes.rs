@@ -56,7 +56,7 @@ fn count(response: Response) -> usize {
 }
 
 #[test]
-fn records_on_disk_count_also_beyond_the_limits_of_a_response() {
+fn min_bytes_counts_disk_records_beyond_the_response_limits() {
     let (_rig, mut kafka) = start(&[110]);
     assert!(count(kafka.call(FETCH, request(1, 40, 200))) >= 40);
     // The broker's limit is 8 MiB.
@@ -70,7 +70,7 @@ fn records_on_disk_count_also_beyond_the_limits_of_a_response() {
 }
 
 #[test]
-fn partitions_of_all_shards_count_together() {
+fn min_bytes_counts_partitions_of_all_shards() {
     let (_rig, mut kafka) = start(&[12, 12, 0, 12, 12]);
     assert_eq!(count(kafka.call(FETCH, request(5, 48, 200))), 48);
     assert_eq!(count(kafka.call(FETCH, request(5, 48, 1))), 4);

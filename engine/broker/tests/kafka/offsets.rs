@@ -45,7 +45,7 @@ fn list(
 }
 
 #[test]
-fn offsets_are_listed_by_place_and_by_time_in_every_version_of_every_shard() {
+fn list_offsets_works_in_every_version_on_every_shard() {
     let (_rig, mut kafka) = start();
     for partition in 0..2 {
         // Both batches have timestamps from the base to the base plus two.
@@ -80,7 +80,7 @@ fn offsets_are_listed_by_place_and_by_time_in_every_version_of_every_shard() {
 }
 
 #[test]
-fn a_partition_requested_twice_is_refused() {
+fn a_partition_requested_twice_is_rejected() {
     let (_rig, mut kafka) = start();
     let partition = |partition_index| ListOffsetsPartition {
         partition_index,
@@ -115,7 +115,7 @@ fn an_empty_log_has_no_largest_timestamp() {
 }
 
 #[test]
-fn the_largest_timestamp_is_that_of_a_record_that_can_be_read() {
+fn max_timestamp_refers_to_a_readable_record() {
     let (_rig, mut kafka) = start();
     kafka.produce("t", 0, batch(&["a", "b", "c"]));
     kafka.produce("t", 0, batch(&["d", "e"]));
@@ -247,7 +247,7 @@ fn idempotent_producers_are_described() {
 }
 
 #[test]
-fn metadata_lists_creates_and_refuses_topics() {
+fn metadata_lists_creates_and_rejects_topics() {
     let (_rig, mut kafka) = start();
     let topics = |names: &[&str]| {
         let topic = |name: &&str| MetadataRequestTopic {

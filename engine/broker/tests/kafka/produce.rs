@@ -87,7 +87,7 @@ fn a_request_for_partitions_of_several_shards_is_split_and_gathered() {
 }
 
 #[test]
-fn pipelined_requests_are_stored_and_answered_in_order_from_the_first_batch_on() {
+fn pipelined_requests_are_stored_and_acknowledged_in_order() {
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -108,7 +108,7 @@ fn pipelined_requests_are_stored_and_answered_in_order_from_the_first_batch_on()
 }
 
 #[test]
-fn a_batch_that_is_sent_again_has_its_offset_and_gaps_and_old_epochs_are_refused() {
+fn duplicates_return_their_offset_and_gaps_and_old_epochs_are_rejected() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let mut send = |epoch, sequence| {
@@ -125,7 +125,7 @@ fn a_batch_that_is_sent_again_has_its_offset_and_gaps_and_old_epochs_are_refused
 }
 
 #[test]
-fn batches_in_flight_do_not_overtake_a_refused_batch() {
+fn batches_in_flight_do_not_overtake_a_rejected_batch() {
     let (_rig, mut kafka) = start();
     let send = |kafka: &mut Kafka, sequence| {
         let batch = stamped(&["x"], stamp(0, sequence));
@@ -142,7 +142,7 @@ fn batches_in_flight_do_not_overtake_a_refused_batch() {
 }
 
 #[test]
-fn anything_but_one_valid_batch_is_refused_with_kafka_codes() {
+fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let good = batch(&["good"]);
@@ -184,7 +184,7 @@ fn anything_but_one_valid_batch_is_refused_with_kafka_codes() {
 }
 
 #[test]
-fn batches_over_the_topics_limit_zstd_in_old_versions_and_odd_acks_are_refused() {
+fn oversized_batches_unsupported_zstd_and_invalid_acks_are_rejected() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let code = |response| ErrorCode::from_i16(only(response).error_code);
@@ -208,7 +208,7 @@ fn batches_over_the_topics_limit_zstd_in_old_versions_and_odd_acks_are_refused()
 }
 
 #[test]
-fn unknown_topics_and_the_topic_of_offsets_are_not_written() {
+fn unknown_topics_and_the_offsets_topic_reject_writes() {
     let (_rig, mut kafka) = start();
     let code = |response| ErrorCode::from_i16(only(response).error_code);
     let good = || [(0, Some(batch(&["x"])))];
@@ -227,7 +227,7 @@ fn unknown_topics_and_the_topic_of_offsets_are_not_written() {
 }
 
 #[test]
-fn without_acknowledgements_nothing_is_answered_and_an_error_ends_the_connection() {
+fn acks_0_has_no_response_and_disconnects_on_error() {
     let (rig, mut kafka) = start();
     kafka.topic("t");
     for value in ["a", "b", "c"] {
@@ -264,7 +264,7 @@ fn produce_response_has_log_append_time() {
 }
 
 #[test]
-fn producer_ids_are_given_once() {
+fn producer_ids_are_unique() {
     let (_rig, mut kafka) = start();
     let mut init = || {
         let request = InitProducerIdRequest {
@@ -345,7 +345,7 @@ fn codecs(data: &PartitionData) -> Vec<Compression> {
 }
 
 #[test]
-fn records_that_no_consumer_could_read_are_refused_in_every_codec() {
+fn records_that_no_consumer_could_read_are_rejected_in_every_codec() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     for codec in Compression::ALL {
@@ -395,7 +395,7 @@ fn leader_only_acks_have_no_timeout() {
 }
 
 #[test]
-fn a_retry_that_is_older_than_what_is_remembered_is_out_of_order() {
+fn a_retry_older_than_the_cached_batches_is_out_of_order() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     let mut send = |sequence| {
@@ -444,7 +444,7 @@ fn a_topic_stores_batches_in_its_codec_and_in_their_order() {
 }
 
 #[test]
-fn batches_that_a_topic_stores_longer_than_a_shards_memory_do_not_wait_for_each_other() {
+fn batches_that_expand_beyond_shard_memory_do_not_deadlock() {
     let rig = Rig::start_with(|config| config.shard_memory_bytes = ByteSize(2 << 20));
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let plain = [

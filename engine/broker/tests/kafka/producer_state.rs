@@ -44,7 +44,7 @@ fn at_the_bound_new_producers_get_a_retriable_error_and_known_ones_are_served() 
 }
 
 #[test]
-fn a_producer_is_forgotten_after_the_configured_time() {
+fn producer_state_expires_after_the_configured_time() {
     let rig = Rig::start_with(|config| {
         config.producer_id_expiration = Period(Duration::from_millis(1));
         config.log_retention_check = Period(Duration::from_millis(20));

@@ -193,7 +193,7 @@ fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, bool) {
 }
 
 #[test]
-fn excess_topic_changes_are_refused_if_the_client_knows_the_error_code() {
+fn excess_topic_changes_are_rejected_if_the_client_knows_the_error_code() {
     let (rig, mut admin) = start();
     limit_greedy(&mut admin, "controller_mutation_rate", Some(0.01));
     let mut greedy = greedy(&rig);
@@ -219,7 +219,7 @@ fn excess_topic_changes_are_refused_if_the_client_knows_the_error_code() {
 }
 
 #[test]
-fn a_shards_time_is_shared_out_and_quotas_survive_a_restart() {
+fn request_quotas_apply_and_survive_a_restart() {
     let (mut rig, mut admin) = start();
     let all = ("user", None);
     limit(&mut admin, all, "request_percentage", Some(1e-6));
@@ -298,7 +298,7 @@ async fn native_clients_pause_until_they_are_within_quota() {
 }
 
 #[test]
-fn an_address_opens_so_many_connections_and_the_others_are_closed() {
+fn connections_above_the_ip_quota_are_closed() {
     let (rig, mut admin) = start();
     let here = ("ip", Some("127.0.0.1"));
     limit(&mut admin, here, "connection_creation_rate", Some(1.0));

@@ -799,7 +799,7 @@ fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
 }
 
 #[test]
-fn each_api_requires_exactly_the_rights_in_the_table() {
+fn each_api_requires_exactly_the_permissions_in_the_table() {
     let rig = Rig::start_with(enable_tokens);
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
@@ -834,7 +834,7 @@ fn each_api_requires_exactly_the_rights_in_the_table() {
 }
 
 #[test]
-fn offsets_by_topic_id_need_the_rights_of_the_topics_name() {
+fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
     let rig = Rig::start();
     assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");

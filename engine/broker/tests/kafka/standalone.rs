@@ -19,7 +19,7 @@ fn start() -> (Rig, Kafka) {
 }
 
 #[test]
-fn it_is_a_quorum_of_one() {
+fn a_standalone_broker_is_a_quorum_of_one() {
     let (_rig, mut kafka) = start();
     let request = DescribeQuorumRequest {
         topics: vec![DescribeQuorumTopic {
@@ -95,7 +95,7 @@ fn reassignments_and_elections_change_nothing() {
 }
 
 #[test]
-fn it_serves_every_rack() {
+fn a_standalone_broker_serves_every_rack() {
     let (_rig, mut kafka) = start();
     kafka.produce("t", 0, batch(&["a"]));
     let request = FetchRequest {

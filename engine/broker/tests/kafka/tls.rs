@@ -245,7 +245,7 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
 }
 
 #[test]
-fn records_of_any_length_make_up_frames_and_what_is_no_record_ends_its_connection_only() {
+fn tls_records_of_any_length_work_and_invalid_ones_disconnect() {
     let rig = Rig::start();
     let mut secured = Secured::connect(&rig, &rustls::version::TLS13);
     secured.plain.topic("t");
@@ -267,7 +267,7 @@ fn records_of_any_length_make_up_frames_and_what_is_no_record_ends_its_connectio
 
 /// Some clients keep the connection open until the broker also sends `close_notify`.
 #[test]
-fn close_notify_is_answered_alone_or_after_a_request_with_and_without_quotas() {
+fn close_notify_is_echoed_with_and_without_requests_and_quotas() {
     let rig = Rig::start();
     for has_quotas in [false, true] {
         if has_quotas {
@@ -305,7 +305,7 @@ fn close_notify_is_answered_alone_or_after_a_request_with_and_without_quotas() {
 }
 
 #[test]
-fn an_authority_of_clients_is_exchanged_while_the_broker_runs() {
+fn the_client_ca_is_reloaded_at_run_time() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("clients.pem");
     let (old, new) = (Authority::new("old"), Authority::new("new"));

@@ -106,7 +106,7 @@ fn is_in(answer: &SaslAuthenticateResponse) -> bool {
 }
 
 #[test]
-fn a_token_lets_its_user_in_for_as_long_as_it_is_good() {
+fn a_token_authenticates_until_it_expires() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, key_set(1)).unwrap();
     let url = format!("file://{}", file.path().display());
@@ -176,7 +176,7 @@ fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
 }
 
 #[test]
-fn keys_are_read_again_and_stay_while_there_are_no_others() {
+fn keys_are_reloaded_and_kept_if_the_reload_fails() {
     let document = Arc::new(Mutex::new(key_set(1)));
     let url = format!("http://{}/keys", serve(Arc::clone(&document)));
     let rig = Rig::start_with(|config| issued(config, &url));

@@ -42,19 +42,19 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     journal_places_no_staged_run_while_it_carries,
     backlog_loses_no_file_to_a_thread_that_ends,
     backlog_of_a_hung_disk_does_not_affect_another,
-    pool_runs_jobs_side_by_side,
+    pool_runs_jobs_concurrently,
     pool_loses_no_job_to_a_thread_that_times_out,
     pool_finishes_its_jobs_when_dropped,
     pool_is_idle_only_after_the_job,
     pool_wakes_the_shard_after_a_cancelled_job,
-    mesh_answers_after_a_cancelled_question,
+    mesh_responds_after_a_cancelled_request,
     mesh_reports_a_shard_that_ends,
     mailbox_keeps_order_and_loses_no_wake_up,
-    mailbox_announces_the_items_of_another,
+    mailbox_signals_items_of_another_mailbox,
     countdown_ends_once_and_returns_each_result_once,
     change_list_loses_no_change_to_a_cancelled_wait,
-    lent_page_is_dropped_at_home_after_the_last_read,
-    lent_page_is_never_dropped_abroad_when_its_shard_ends,
+    lent_page_is_dropped_by_its_owner_after_the_last_read,
+    lent_page_is_never_dropped_remotely_when_its_shard_ends,
 ];
 
 /// Polls a future once and drops it.
@@ -214,7 +214,7 @@ fn backlog_of_a_hung_disk_does_not_affect_another() {
 }
 
 /// The second job must get a thread while the first blocks, even if both see the same idle thread.
-fn pool_runs_jobs_side_by_side() {
+fn pool_runs_jobs_concurrently() {
     let pool = Pool::new(2);
     run_and_wait(&pool);
     let (second, after_second) = mpsc::channel();
@@ -268,7 +268,7 @@ fn echo(number: u8) -> impl FnOnce(Reply<u8>) -> Message {
 }
 
 /// The inbox has one slot, so the second request may have to wait.
-fn mesh_answers_after_a_cancelled_question() {
+fn mesh_responds_after_a_cancelled_request() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || {
         run(async {
@@ -336,7 +336,7 @@ async fn receive<T>(mailbox: &Mailbox<T>) -> Vec<T> {
 }
 
 /// The mailbox for batches has no waker, and is emptied only after an announcement in the exchange.
-fn mailbox_announces_the_items_of_another() {
+fn mailbox_signals_items_of_another_mailbox() {
     let mailboxes = Arc::new(([Mailbox::<u8>::default()], [Mailbox::<()>::default()]));
     let sender = Arc::clone(&mailboxes);
     spawn(move || {
@@ -455,14 +455,14 @@ fn lend_to_two(lender: Lender) -> Arc<AtomicUsize> {
     drops
 }
 
-fn lent_page_is_dropped_at_home_after_the_last_read() {
+fn lent_page_is_dropped_by_its_owner_after_the_last_read() {
     let (lender, returned) = Lender::new();
     let drops = lend_to_two(lender);
     run(returned.serve());
     assert_eq!(drops.load(Relaxed), 1);
 }
 
-fn lent_page_is_never_dropped_abroad_when_its_shard_ends() {
+fn lent_page_is_never_dropped_remotely_when_its_shard_ends() {
     let (lender, returned) = Lender::new();
     lend_to_two(lender);
     run(cancel(returned.serve()));

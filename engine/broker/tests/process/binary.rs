@@ -56,7 +56,7 @@ fn the_broker_prints_ready_once_and_stops_cleanly_on_either_signal() {
 }
 
 #[test]
-fn after_a_kill_the_next_start_knows() {
+fn startup_detects_an_unclean_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     serve(dir.path()).kill();
     let mut broker = serve(dir.path());
@@ -79,7 +79,7 @@ fn a_second_broker_on_the_same_directory_reports_the_lock_holder() {
 }
 
 #[test]
-fn a_port_in_use_is_named_before_anything_is_made() {
+fn a_port_in_use_is_reported_before_files_are_created() {
     let dir = tempfile::tempdir().unwrap();
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
@@ -138,7 +138,7 @@ fn config_version_and_check_print_to_standard_output() {
 }
 
 #[test]
-fn sighup_reads_again_what_can_change_and_names_the_rest() {
+fn sighup_reloads_dynamic_settings_and_reports_static_ones() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     let save_pair = |name: &str| {
@@ -277,7 +277,7 @@ fn kafka_tools_change_log_levels_at_run_time() {
 }
 
 #[test]
-fn a_broker_whose_terminal_is_gone_serves_on() {
+fn a_broker_survives_the_loss_of_its_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
     let command = millrace(dir.path()).configure(|it| it.stderr(writer));

@@ -63,7 +63,7 @@ fn peak_memory_mib(broker: &BrokerProcess) -> u64 {
 }
 
 #[test]
-fn a_broker_that_cannot_fit_refuses_to_start_with_a_reason() {
+fn insufficient_memory_fails_startup_with_a_reason() {
     for (mib, settings, reason) in [
         (48, &[][..], "control group is 48 MiB"),
         (256, &["--cores=16"], "lower or unset cores"),

@@ -147,7 +147,7 @@ fn an_orderly_stop_leaves_the_journal_empty() {
 }
 
 #[test]
-fn a_journal_that_cannot_be_read_is_named_and_nothing_starts_without_it() {
+fn an_unreadable_journal_is_reported_and_prevents_startup() {
     let directory = tempfile::tempdir().unwrap();
     let journal = directory.path().join("data/journal/1000");
     assert!(start(directory.path(), 1).terminate().success());

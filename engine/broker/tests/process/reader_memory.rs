@@ -58,7 +58,7 @@ fn write_and_read(kafka: &mut Kafka, next: &mut u64) {
 }
 
 #[test]
-fn readers_have_what_is_free_and_give_it_back() {
+fn readers_use_free_memory_and_release_it() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
     free(&kernel, 2048 * MIB);

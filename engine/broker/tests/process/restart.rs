@@ -21,12 +21,12 @@ fn start(data_dir: &Path, has_io_uring: bool) -> BrokerProcess {
 }
 
 #[test]
-fn a_kill_keeps_what_was_acknowledged() {
+fn acknowledged_records_survive_a_kill() {
     keeps_what_was_acknowledged(&[true; 4]);
 }
 
 #[test]
-fn so_it_does_in_a_container_and_on_the_way_there_and_back() {
+fn acknowledged_records_survive_kills_across_runtimes() {
     keeps_what_was_acknowledged(&[false, false, true, false]);
 }
 

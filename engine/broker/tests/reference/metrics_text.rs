@@ -307,7 +307,7 @@ fn unknown_values_are_omitted() {
 
 /// The older format has five types, and names a metric after its samples.
 #[test]
-fn the_older_format_has_only_what_its_readers_know() {
+fn the_older_format_omits_open_metrics_extensions() {
     let text = example_in(Exposition::Prometheus);
     let (mut types, mut helped) = (BTreeMap::new(), BTreeSet::new());
     let mut samples = BTreeSet::new();

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn bit_flips_and_truncations_are_detected() {
         let bytes = encode(*b"MRQS", Offset(7), b"state");
         assert_eq!(decode(*b"MRQS", &bytes).unwrap().bytes, &b"state"[..]);
         assert!(decode(*b"MRSN", &bytes).is_err(), "another use");

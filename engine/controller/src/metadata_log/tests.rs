@@ -189,7 +189,7 @@ fn a_crash_at_any_moment_leaves_the_first_parts_of_a_write() {
 }
 
 #[test]
-fn a_full_disk_takes_the_same_write_later() {
+fn a_write_can_be_retried_after_a_full_disk() {
     let disk = MemoryDisk::new(1);
     let tasks = LocalTasks::new(1);
     let full = disk.clone();
@@ -224,7 +224,7 @@ fn a_full_disk_takes_the_same_write_later() {
 }
 
 #[test]
-fn a_damaged_or_cut_snapshot_is_refused() {
+fn a_damaged_or_truncated_snapshot_is_rejected() {
     let disk = MemoryDisk::new(1);
     let tasks = LocalTasks::new(1);
     let snapshot = Snapshot {

@@ -151,7 +151,7 @@ fn a_leader_is_elected_and_every_broker_accepts_changes() {
 }
 
 #[test]
-fn the_leader_validates_changes_that_a_stale_image_would_refuse() {
+fn the_leader_validates_changes_that_a_stale_image_would_reject() {
     let world = started(1);
     let leads = leader(&world);
     let other = other_than(&world, leads);
@@ -267,7 +267,7 @@ fn missed_for(seed: u64, leads: bool, reports_closed_ports: bool) -> i64 {
 }
 
 #[test]
-fn a_broker_whose_port_is_free_is_not_waited_for() {
+fn a_broker_with_a_closed_port_is_fenced_immediately() {
     for leads in [false, true] {
         let mut silent: Vec<i64> = (0..20).map(|seed| missed_for(seed, leads, false)).collect();
         let mut with_reports: Vec<i64> =
@@ -294,7 +294,7 @@ fn a_broker_that_restarts_before_it_is_fenced_gets_a_new_epoch() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_makes_no_change_and_learns_when_the_line_heals() {
+fn a_partitioned_leader_commits_nothing_and_catches_up_later() {
     for seed in 0..10 {
         let world = started(seed);
         let lonely = leader(&world);
@@ -409,7 +409,7 @@ fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
 }
 
 #[test]
-fn a_broker_that_is_added_learns_and_serves() {
+fn an_added_broker_catches_up_and_serves() {
     let mut world = started(6);
     request(&world, BrokerId(1), create("orders", 1, 3, 3)).unwrap();
     let added = BrokerId(4);
@@ -437,7 +437,7 @@ fn a_broker_that_is_added_learns_and_serves() {
 }
 
 #[test]
-fn a_learner_that_comes_back_with_an_empty_disk_learns_again() {
+fn a_learner_with_an_empty_disk_catches_up_again() {
     let mut world = started(6);
     let added = BrokerId(4);
     world.add(added);
@@ -590,7 +590,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 /// Randomly kills, partitions and heals brokers under load. Acknowledged changes must survive.
 #[test]
-fn nothing_that_was_answered_is_lost() {
+fn acknowledged_changes_are_never_lost() {
     let mut answered_in_all = 0;
     for seed in seeds() {
         let mut world = started(seed);

@@ -88,7 +88,7 @@ fn two_clusters_under_one_id_are_kept_apart() {
 }
 
 #[test]
-fn founders_join_a_cluster_that_is_there_already() {
+fn initial_voters_join_an_existing_cluster() {
     for seed in SEEDS {
         let mut world = grown(seed);
         (2..=3).for_each(|id| world.configure(BrokerId(id), &[1, 2, 3]));
@@ -101,7 +101,7 @@ fn founders_join_a_cluster_that_is_there_already() {
 }
 
 #[test]
-fn a_first_broker_that_lost_its_disk_does_not_take_the_others_with_it() {
+fn disk_loss_on_the_first_broker_does_not_affect_the_others() {
     for seed in SEEDS {
         let mut world = grown(seed);
         start(&mut world, [2, 3]);
@@ -117,7 +117,7 @@ fn a_first_broker_that_lost_its_disk_does_not_take_the_others_with_it() {
 }
 
 #[test]
-fn a_cluster_of_an_earlier_version_gets_its_founding_when_all_know_it() {
+fn an_older_cluster_gets_a_founding_id_after_a_full_upgrade() {
     for seed in SEEDS {
         let mut world = World::new(seed, 3);
         for id in 1..=3 {

@@ -40,7 +40,7 @@ fn topics_that_are_created_together_are_spread_and_share_their_commits() {
 }
 
 #[test]
-fn of_conflicting_topics_that_are_created_together_one_is_refused() {
+fn one_of_two_conflicting_concurrent_topics_is_rejected() {
     let world = started(2);
     let at = other_than(&world, leader(&world));
     for (names, id, code) in [

@@ -23,7 +23,7 @@ fn leader_epochs(cluster: &Cluster) -> Vec<u32> {
 }
 
 #[test]
-fn it_serves_when_it_is_opened() {
+fn a_standalone_controller_serves_immediately() {
     let mut world = World::new(1, 1);
     let controller = world.open(ME).unwrap().unwrap();
     let published = controller.published();
@@ -34,7 +34,7 @@ fn it_serves_when_it_is_opened() {
 }
 
 #[test]
-fn a_change_is_published_before_it_is_answered() {
+fn a_change_is_published_before_its_response() {
     let mut world = World::new(1, 1);
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
@@ -127,7 +127,7 @@ fn each_incarnation_leads_in_later_epochs() {
 }
 
 #[test]
-fn a_full_disk_refuses_until_there_is_space() {
+fn a_full_disk_rejects_changes_until_there_is_space() {
     let mut world = World::new(1, 1);
     world.start(ME);
     let disk = world.disks[&ME].clone();
@@ -167,7 +167,7 @@ fn a_full_disk_refuses_until_there_is_space() {
 }
 
 #[test]
-fn after_any_other_failure_nothing_is_changed_until_a_restart() {
+fn other_io_errors_block_changes_until_a_restart() {
     let mut world = World::new(1, 1);
     world.start(ME);
     world.disks[&ME].fail(memory::Operation::Write, 0);
@@ -193,7 +193,7 @@ fn after_any_other_failure_nothing_is_changed_until_a_restart() {
 }
 
 #[test]
-fn a_directory_of_another_cluster_or_quorum_is_refused() {
+fn a_directory_of_another_cluster_or_quorum_is_rejected() {
     let mut world = World::new(1, 1);
     world.start(ME);
     world.kill(ME);
@@ -218,7 +218,7 @@ fn a_directory_of_another_cluster_or_quorum_is_refused() {
 }
 
 #[test]
-fn a_crash_at_any_moment_of_a_start_harms_nothing() {
+fn a_crash_during_startup_is_recoverable() {
     crash_at_each_moment_of_a_start(0);
     crash_at_each_moment_of_a_start(4);
 }
@@ -259,7 +259,7 @@ fn crash_at_each_moment_of_a_start(topics: u8) {
 }
 
 #[test]
-fn metadata_from_before_the_first_release_is_refused() {
+fn metadata_from_before_the_first_release_is_rejected() {
     let mut world = World::new(1, 1);
     let disk = world.disks[&ME].clone();
     let making = async move { disk.create_dir_all(&metadata().join("logs")).await };
@@ -271,7 +271,7 @@ fn metadata_from_before_the_first_release_is_refused() {
 }
 
 #[test]
-fn commands_are_forgotten_behind_a_snapshot() {
+fn a_snapshot_truncates_the_metadata_log() {
     let mut world = World::new(1, 1);
     world.start(ME);
     for id in 1..=120 {

@@ -72,7 +72,7 @@ pub(super) fn join(world: &mut World, id: u32, known: &[u32]) {
 }
 
 #[test]
-fn a_broker_alone_grows_into_a_cluster() {
+fn a_standalone_broker_grows_into_a_cluster() {
     for seed in 0..5 {
         let mut world = World::new(seed, 1);
         world.start(ONE);
@@ -109,7 +109,7 @@ fn a_broker_alone_grows_into_a_cluster() {
 }
 
 #[test]
-fn a_broker_that_was_alone_does_not_found_another_quorum() {
+fn a_former_standalone_broker_does_not_bootstrap_another_quorum() {
     let mut world = World::new(1, 1);
     world.start(ONE);
     world.kill(ONE);
@@ -120,7 +120,7 @@ fn a_broker_that_was_alone_does_not_found_another_quorum() {
 }
 
 #[test]
-fn a_broker_of_several_does_not_start_alone() {
+fn a_cluster_member_does_not_start_standalone() {
     let mut world = World::new(1, 1);
     world.configure(ONE, &[1]);
     world.start(ONE);
@@ -197,7 +197,7 @@ fn decommissioned_voters_are_replaced_the_leader_too() {
 }
 
 #[test]
-fn a_lost_voter_is_replaced_after_a_long_time_and_comes_back_as_a_learner() {
+fn a_lost_voter_is_replaced_after_a_long_time_and_returns_as_a_learner() {
     let mut world = started(3);
     join(&mut world, 4, &[1]);
     until_all_serve(&world);
@@ -244,7 +244,7 @@ fn a_voter_removed_while_offline_finds_the_others_with_an_old_list() {
 }
 
 #[test]
-fn a_voter_whose_disk_is_lost_is_removed_and_comes_back_as_another() {
+fn a_voter_with_a_lost_disk_rejoins_with_a_new_identity() {
     let mut world = started(5);
     let lost = other_than(&world, leader(&world));
     world.kill(lost);
@@ -267,7 +267,7 @@ fn a_voter_whose_disk_is_lost_is_removed_and_comes_back_as_another() {
 }
 
 #[test]
-fn people_change_the_voters_from_any_broker() {
+fn voters_can_be_changed_through_any_broker() {
     let mut world = started(7);
     join(&mut world, 4, &[1]);
     until_all_serve(&world);
@@ -293,7 +293,7 @@ fn people_change_the_voters_from_any_broker() {
 }
 
 #[test]
-fn a_change_that_would_cost_the_majority_is_refused() {
+fn a_change_that_would_lose_the_majority_is_rejected() {
     let mut world = started(8);
     let leads = leader(&world);
     let dead = other_than(&world, leads);
@@ -312,7 +312,7 @@ fn a_change_that_would_cost_the_majority_is_refused() {
 }
 
 #[test]
-fn a_broker_whose_journal_fails_is_fenced_and_its_partitions_go_on() {
+fn a_journal_failure_fences_the_broker_and_its_partitions_fail_over() {
     for seed in 0..6 {
         let world = started(seed);
         let fails = match seed % 2 {

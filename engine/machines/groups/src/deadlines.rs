@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_moves_on_is_not_due_at_its_old_time() {
+    fn a_postponed_deadline_does_not_fire_early() {
         let mut deadlines = Deadlines::default();
         deadlines.set("a", Timestamp(10));
         deadlines.set("a", Timestamp(30));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_can_move_nearer_and_be_cancelled() {
+    fn a_deadline_can_be_advanced_and_cancelled() {
         let mut deadlines = Deadlines::default();
         deadlines.set("a", Timestamp(30));
         deadlines.set("a", Timestamp(10));

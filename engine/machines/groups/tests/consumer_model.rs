@@ -578,7 +578,7 @@ fn run(seed: u64) -> Vec<Record> {
 }
 
 #[test]
-fn partitions_have_one_reader_each_and_soon_one_again() {
+fn partition_ownership_is_exclusive_and_converges() {
     let seeds = std::env::var("MODEL_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let failed = std::panic::catch_unwind(|| run(seed)).is_err();

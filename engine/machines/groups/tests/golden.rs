@@ -227,7 +227,7 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn records_are_as_they_were() {
+fn records_match_golden_bytes() {
     for (record, key, value) in records() {
         let encoded = record.encode();
         assert_eq!(hex(&encoded.key), hex(&unhex(key)), "{record:?}");

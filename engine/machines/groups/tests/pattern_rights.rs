@@ -171,7 +171,7 @@ fn a_change_of_acls_rebalances_once_and_only_if_it_matters() {
 }
 
 #[test]
-fn a_new_coordinator_rebalances_only_if_the_rights_have_changed() {
+fn a_new_coordinator_rebalances_only_if_the_permissions_have_changed() {
     let mut scene = Scene::new("abc", &[("alice", "a"), ("bob", "b")]);
     scene.settle();
     let epoch = scene.group.epoch();

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_only_what_has_changed() {
+    fn a_request_lists_only_changed_partitions() {
         let mut session = session_of(4);
         assert_eq!(next(&mut session), (vec![0, 1, 2, 3], vec![]));
         assert_eq!(respond(&mut session, 7, &[0, 1, 2, 9]), 3);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_take_turns_without_a_session() {
+    fn partitions_rotate_without_a_session() {
         let mut session = session_of(3);
         for first in [0, 1, 2, 0] {
             assert_eq!(next(&mut session).0[0], first);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_partition_is_in_once_and_topics_without_any_are_gone() {
+    fn partitions_are_unique_and_empty_topics_are_removed() {
         let mut set: Partitions = [("b", 2), ("a", 1), ("b", 0), ("b", 2)]
             .into_iter()
             .collect();

@@ -47,7 +47,7 @@ fn record(value: TransactionValue) -> TransactionRecord {
 }
 
 #[test]
-fn records_have_the_bytes_that_they_always_had() {
+fn records_match_golden_bytes() {
     let written = record(ongoing());
     for (level, value) in [
         (TransactionVersion::Tv0, VALUE_0),
@@ -98,7 +98,7 @@ fn an_empty_transaction_has_no_partitions_and_every_tag_has_its_number() {
 }
 
 #[test]
-fn a_removed_id_is_a_key_without_a_value() {
+fn a_removed_id_is_a_tombstone() {
     let removed = TransactionRecord {
         transactional_id: "tx-a".to_owned(),
         value: None,
@@ -109,7 +109,7 @@ fn a_removed_id_is_a_key_without_a_value() {
 }
 
 #[test]
-fn records_of_later_versions_are_passed_over_and_damage_is_not() {
+fn later_versions_are_skipped_and_corruption_is_an_error() {
     let settings = TransactionSettings::default();
     let mut coordinator = Coordinator::new(settings, LeaderEpoch(1));
     let (key, value) = (bytes(KEY), bytes(VALUE_1));

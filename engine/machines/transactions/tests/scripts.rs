@@ -203,8 +203,8 @@ scripts! {
     timeout_tv1
     timeout_tv2
     takeover
-    waiting_for_the_end
-    leaders_refuse_markers
+    waiting_for_completion
+    leaders_reject_markers
     topic_deleted
     side_by_side
     durability

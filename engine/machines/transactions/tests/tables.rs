@@ -90,7 +90,7 @@ fn check_ends(flow: Flow, is_repeat: bool, expected: [(TransactionState, [ErrorC
 }
 
 #[test]
-fn ends_in_the_tv1_flow() {
+fn end_txn_in_tv1() {
     let expected = [
         (TransactionState::Ongoing, [DONE, DONE]),
         (TransactionState::PrepareCommit, [CONCURRENT, CONCURRENT]),
@@ -103,7 +103,7 @@ fn ends_in_the_tv1_flow() {
 }
 
 #[test]
-fn ends_in_the_tv2_flow() {
+fn end_txn_in_tv2() {
     let expected = [
         (TransactionState::Ongoing, [DONE, DONE]),
         (TransactionState::PrepareCommit, [CONCURRENT, CONCURRENT]),
@@ -116,7 +116,7 @@ fn ends_in_the_tv2_flow() {
 }
 
 #[test]
-fn repeated_ends_in_the_tv2_flow() {
+fn retried_end_txn_in_tv2() {
     let expected = [
         (TransactionState::Ongoing, [FENCED, FENCED]),
         (TransactionState::PrepareCommit, [CONCURRENT, CONCURRENT]),
@@ -129,7 +129,7 @@ fn repeated_ends_in_the_tv2_flow() {
 }
 
 #[test]
-fn end_requests_from_another_producer() {
+fn end_txn_from_another_producer() {
     for flow in [Flow::Tv1, Flow::Tv2] {
         let (mut shell, now) = at(TransactionState::Ongoing, flow);
         for (by, expected) in [
@@ -152,7 +152,7 @@ fn end_requests_from_another_producer() {
 /// In TV1, the next transaction has the same epoch. A deposed coordinator that does not know of it
 /// must not report it as committed.
 #[test]
-fn a_repeated_end_is_answered_once_a_record_behind_it_is_durable() {
+fn a_retried_end_txn_waits_for_a_later_durable_record() {
     for flow in [Flow::Tv1, Flow::Tv2] {
         let (mut shell, next) = at(TransactionState::CompleteCommit, flow);
         let last = producer(next.id.0, next.epoch.0 - i16::from(flow == Flow::Tv2));
@@ -167,7 +167,7 @@ fn a_repeated_end_is_answered_once_a_record_behind_it_is_durable() {
 
 /// A TV2 retry proves nothing about a transaction that another producer ended in TV1.
 #[test]
-fn a_repeat_is_of_the_same_producer() {
+fn end_txn_from_a_fenced_producer_is_not_a_retry() {
     for outcome in [Outcome::Commit, Outcome::Abort] {
         let mut shell = Shell::new(TransactionVersion::Tv2);
         let first = initialized(&mut shell, ID, Producer::NONE);
@@ -188,7 +188,7 @@ fn init_as(id: Option<&str>, timeout_ms: i32, producer: Producer) -> Request {
 }
 
 #[test]
-fn producers_that_are_refused_in_every_state() {
+fn invalid_init_producer_id_is_rejected_in_every_state() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     for half in [producer(-1, 3), producer(4_000, -1)] {
         let answer = shell.call(init(ID, half));
@@ -211,7 +211,7 @@ fn producers_that_are_refused_in_every_state() {
 }
 
 #[test]
-fn producers_without_an_id_and_with_an_unknown_one_begin_at_epoch_0() {
+fn new_producers_start_at_epoch_0() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     let mut seen = Vec::new();
     for request in [
@@ -230,7 +230,7 @@ fn producers_without_an_id_and_with_an_unknown_one_begin_at_epoch_0() {
 }
 
 #[test]
-fn producers_wait_for_what_is_pending() {
+fn init_producer_id_waits_for_pending_transitions() {
     for from in [
         TransactionState::PrepareCommit,
         TransactionState::PrepareAbort,
@@ -248,7 +248,7 @@ fn producers_wait_for_what_is_pending() {
 }
 
 #[test]
-fn producers_after_a_transaction() {
+fn init_producer_id_after_a_transaction() {
     for from in [
         TransactionState::Empty,
         TransactionState::CompleteCommit,
@@ -288,7 +288,7 @@ fn producers_after_a_transaction() {
 }
 
 #[test]
-fn producers_while_a_transaction_is_open() {
+fn init_producer_id_during_a_transaction() {
     let levels = [
         TransactionVersion::Tv0,
         TransactionVersion::Tv1,
@@ -325,7 +325,7 @@ fn producers_while_a_transaction_is_open() {
 
 /// While replicas are missing, every attempt fails, and the next coordinator has only the log.
 #[test]
-fn producers_that_begin_in_vain_use_up_no_epochs() {
+fn failed_init_producer_id_consumes_no_epochs() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     let now = initialized(&mut shell, ID, Producer::NONE);
     shell.call(Request::Add(join(ID, now, &[("t", 0)])));
@@ -345,7 +345,7 @@ fn producers_that_begin_in_vain_use_up_no_epochs() {
 
 /// Epoch 32766 is the last that a client is given, and 32767 only fences.
 #[test]
-fn used_up_epochs_change_the_producer_id() {
+fn epoch_exhaustion_changes_the_producer_id() {
     for (version, flow) in [
         (TransactionVersion::Tv1, Flow::Tv1),
         (TransactionVersion::Tv2, Flow::Tv2),
@@ -399,7 +399,7 @@ fn used_up_epochs_change_the_producer_id() {
 }
 
 #[test]
-fn codes_by_version() {
+fn error_codes_by_version() {
     let fenced = |api, version| code_for(api, version, FENCED);
     for (api, first) in [
         (Api::InitProducerId, 4),
@@ -442,7 +442,7 @@ fn codes_by_version() {
 }
 
 #[test]
-fn partitions_that_the_log_cannot_name_are_refused() {
+fn unencodable_partitions_are_rejected() {
     let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
     let long = "t".repeat(32_768);
     for partition in [("t", 1 << 31), (long.as_str(), 0)] {
@@ -453,7 +453,7 @@ fn partitions_that_the_log_cannot_name_are_refused() {
 }
 
 #[test]
-fn a_producer_id_that_is_not_at_hand_is_worth_another_try() {
+fn an_unavailable_producer_id_is_a_retriable_error() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     shell.has_ids = false;
     shell.fail_over();

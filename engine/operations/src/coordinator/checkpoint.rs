@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checkpoint_of_nothing_is_over_at_once() {
+    fn an_empty_checkpoint_completes_immediately() {
         let checkpoints = Checkpoints::new(0);
         assert!(checkpoints.begin(Vec::new(), CHECKPOINT_BYTES, Offset(8)));
         assert!(!checkpoints.is_appending());

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_one_of_those_or_the_first() {
+    fn an_enum_parameter_is_validated_and_defaults_to_the_first_value() {
         let all = [("text", 1), ("json", 2)];
         let meaning = |text| Query::parse(text, &["format"])?.one_of("format", &all);
         assert_eq!(meaning("").unwrap(), 1);

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_keep_the_positions_of_their_offsets() {
+    fn rejections_keep_the_positions_of_their_offsets() {
         let mut all = vec!["a", "secret", "b", "secret"];
         let Withheld::Places(refused) = take_out(&mut all, |it| *it == "secret") else {
             panic!("something was refused");

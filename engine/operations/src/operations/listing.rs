@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_pen_is_near() {
+    fn typos_have_a_small_edit_distance() {
         for (word, name, expected) in [
             ("ordr", "orders", 1),
             ("orders", "orders", 0),

@@ -178,7 +178,7 @@ mod tests {
     use millrace_shard::audit::Audit;
 
     #[test]
-    fn without_rules_everything_is_allowed_and_without_a_right_nothing() {
+    fn access_is_open_without_acls_and_denied_without_permission() {
         let audit = Audit::default();
         let open = Caller {
             identity: CallerIdentity::Anonymous,

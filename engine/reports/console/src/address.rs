@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_read_and_what_is_none_stays() {
+    fn valid_escapes_are_decoded_and_invalid_ones_kept() {
         for (text, plain) in [
             ("a%2Fb", "a/b"),
             ("%c3%A9", "\u{e9}"),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_has_pairs() {
+    fn a_query_is_parsed_into_pairs() {
         let query = Query::parse("id=a%2Fb+c&plan&limit=7&x=&id=second&n=y");
         assert_eq!(query.value("id"), Some("a/b c"));
         assert!(query.has("plan") && query.value("plan").is_none() && query.value("x").is_none());

@@ -184,7 +184,7 @@ mod tests {
     const FIRST_PAGE: usize = 200 << 10;
 
     #[test]
-    fn a_path_that_is_no_file_is_the_page_with_its_own_base() {
+    fn an_unknown_path_serves_the_index_page_with_its_base() {
         for (path, base) in [
             ("", "./"),
             ("topics", "./"),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packed_file_is_the_same() {
+    fn a_gzipped_asset_round_trips() {
         use std::io::Read;
         let page = Asset {
             content_type: "text/html; charset=utf-8",
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_are_small_and_load_nothing_from_elsewhere() {
+    fn assets_are_small_and_self_contained() {
         let all: usize = EMBEDDED.iter().map(|file| file.bytes.len()).sum();
         assert!(all <= 2 * FIRST_PAGE, "{all} bytes");
         for file in &EMBEDDED {

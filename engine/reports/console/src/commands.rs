@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_each_word_back() {
+    fn shell_quoting_round_trips() {
         assert_eq!(quoted("retention.ms=1"), "retention.ms=1");
         assert_eq!(quoted(""), "''");
         assert_eq!(quoted("a b"), "'a b'");

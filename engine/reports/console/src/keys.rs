@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_hashes_are_looked_at() {
+    fn key_lookup_uses_both_partitioner_hashes() {
         // The check value of CRC-32.
         assert_eq!(likely_partitions(b"123456789", u32::MAX)[1], 0xcbf4_3926);
         assert_eq!(likely_partitions(b"a", 0), [0, 0]);

@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_text_and_a_cut_goes_between_letters() {
+    fn text_is_truncated_at_character_boundaries() {
         let text = |text: &str, is_cut| DisplayBytes {
             text: Some(text.to_owned()),
             hex: None,
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_lead_back_to_the_bytes() {
+    fn hex_round_trips() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(unhex(&hex(&bytes)), Some(bytes));
         assert_eq!(unhex("0"), None);

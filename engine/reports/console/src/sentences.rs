@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stage_that_takes_most_is_named() {
+    fn the_slowest_stage_is_reported() {
         let now = stages(&[
             (Stage::Append, 11),
             (Stage::Device, 1_052),
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_a_sentence() {
+    fn an_acl_is_described_as_a_sentence() {
         let read = Rule {
             principal: "User:alice",
             is_allowed: true,

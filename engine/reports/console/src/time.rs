@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_way_to_write_a_time_is_read() {
+    fn every_time_format_is_parsed() {
         let now = 1_000_000_000_000;
         for (text, time) in [
             ("1700000000000", 1_700_000_000_000),

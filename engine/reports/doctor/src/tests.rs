@@ -194,7 +194,7 @@ fn a_slow_cluster_is_not_called_healthy() {
 }
 
 #[test]
-fn silent_and_restarted_brokers_are_named() {
+fn silent_and_restarted_brokers_are_reported() {
     let mut after = cluster(101);
     after.insert(1, Err("no \u{1b}answer".to_owned()));
     after.insert(
@@ -217,7 +217,7 @@ fn silent_and_restarted_brokers_are_named() {
 }
 
 #[test]
-fn a_faulty_directory_is_named() {
+fn a_faulty_directory_is_reported() {
     let directory = |path: &str, state: &str| DirectoryEntry {
         path: path.to_owned(),
         state: state.to_owned(),
@@ -312,7 +312,7 @@ fn a_cpu_quota_is_not_blamed_on_neighbours_or_the_network() {
 }
 
 #[test]
-fn one_slow_disk_is_named_despite_cpu_contention() {
+fn one_slow_disk_is_reported_despite_cpu_contention() {
     check(&[StolenCpu, SlowDevice], |it| {
         record(it, 50, Stage::Socket, 2);
         for shard in &mut it.shards {
@@ -354,7 +354,7 @@ fn lag_that_the_commit_interval_explains_is_not_reported() {
 }
 
 #[test]
-fn wasted_work_and_failures_are_named() {
+fn wasted_work_and_failures_are_reported() {
     let one = |name: &str, count| [(name.to_owned(), count)].into();
     check(&[RejectedRequests], |it| {
         it.shards[0].errors = one("failed logins", 50)

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn linear_axes_begin_at_zero_and_end_round() {
+    fn linear_axes_span_zero_to_a_round_number() {
         let span = span(Scale::Linear, &[38.0, 87.0]);
         assert_eq!(span.ticks(), [0.0, 20.0, 40.0, 60.0, 80.0, 100.0]);
         assert_eq!(span.place(50.0), 50.0);

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_of_several_nodes_is_shown() {
+    fn the_maximum_across_nodes_is_shown() {
         let metric = |name: &str, value| ClientMetric {
             name: name.to_owned(),
             value,

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_add_up_to_what_one_would_have_recorded() {
+    fn merged_shard_counts_match_a_single_recorder() {
         let (a, b) = ([100, 5_000, 5_000, 1 << 30], [64, 100, 7_000, 1 << 20]);
         let mut merged = counts(&a);
         merged.merge(&counts(&b));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_sorted_values() {
+    fn quantiles_match_sorted_values() {
         let values: Vec<u64> = (1..=10_000).map(|n| n * 1_000).collect();
         let counts = counts(&values);
         for (quantile, nanos) in [

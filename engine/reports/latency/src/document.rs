@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_survives_its_json() {
+    fn a_document_round_trips_through_json() {
         let document = document(10.0, &[80_000, 90_000], 2);
         let json = serde_json::to_string(&document).expect("it has only names as keys");
         assert!(
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn two_moments_make_a_window() {
+    fn two_snapshots_give_a_window() {
         let (before, now) = (
             document(10.0, &[80_000], 7),
             document(14.0, &[80_000, 90_000], 9),
@@ -371,14 +371,14 @@ mod tests {
     }
 
     #[test]
-    fn brokers_add_up() {
+    fn broker_reports_are_summed() {
         let mut all = document(10.0, &[1_000_000, 2_000_000], 0);
         all.merge(&document(20.0, &[3_000_000], 0));
         assert_eq!(all.stage(Stage::Device).unwrap().count(), 3);
     }
 
     #[test]
-    fn the_sum_has_what_a_producer_waits_for() {
+    fn the_sum_of_medians_covers_the_produce_stages() {
         let sum = document(1.0, &[80_000], 1).sum_of_produce_medians_us();
         let sum = sum.expect("there was a batch");
         assert!((sum - 82.0).abs() < 0.1, "{sum}");
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_names_stages_that_had_something() {
+    fn the_table_lists_only_nonempty_stages() {
         let text = document(1.0, &[80_000], 1).to_string();
         assert!(
             text.starts_with("Since the start (1 s): stages in microseconds\n"),

@@ -58,7 +58,7 @@ mod tests {
     use crate::Latency;
 
     #[test]
-    fn plotters_find_their_columns() {
+    fn output_has_the_hgrm_columns() {
         let mut latency = Latency::fine();
         latency.record(1_000_000, 3);
         latency.record(4_000_000, 1);

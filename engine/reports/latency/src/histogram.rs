@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_outside_the_range_are_kept_at_its_ends() {
+    fn out_of_range_latencies_are_clamped() {
         let mut latency = Latency::fine();
         latency.record(0, 1);
         latency.record(u64::MAX, 1);

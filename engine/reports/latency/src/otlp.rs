@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn gauges_and_sums_are_read_and_others_passed_over() {
+    fn gauges_and_sums_are_read_and_others_skipped() {
         let expected = ClientMetric {
             name: "a.b".to_owned(),
             attributes: vec![("node_id".to_owned(), "7".to_owned())],
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic_and_none_that_end_too_early_are_taken() {
+    fn arbitrary_bytes_never_panic_and_truncated_input_is_rejected() {
         let whole = message(5, 2.0);
         for end in 1..whole.len() {
             assert_eq!(read_metrics(&whole[..end]), Err(NoMetrics));

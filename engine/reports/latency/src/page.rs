@@ -169,7 +169,7 @@ mod tests {
     use crate::Latency;
 
     #[test]
-    fn a_page_needs_nothing_and_shows_what_there_was() {
+    fn the_page_is_self_contained_and_shows_recorded_stages() {
         let mut latency = Latency::fine();
         (1..1_000).for_each(|n| latency.record(n * 1_000, 1));
         let stages = vec![

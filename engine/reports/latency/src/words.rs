@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_read_well() {
+    fn values_are_human_readable() {
         assert_eq!(micros(148.2), "148 \u{b5}s");
         assert_eq!(micros(1_480.0), "1.48 ms");
         assert_eq!(micros(2_000_000.0), "2 s");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_others_stays_on_its_line() {
+    fn untrusted_text_stays_on_one_line() {
         assert_eq!(visible("a b\u{e9}", 9), "a b\u{e9}");
         assert_eq!(visible("a\nb\r\x1b[31m", 99), "a\\nb\\r\\u{1b}[31m");
         assert_eq!(visible("x\u{202e}y\u{2028}", 99), "x\\u{202e}y\\u{2028}");

@@ -85,7 +85,7 @@ fn field(tag: u8, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn records_that_expand_or_nest_without_end_are_stopped() {
+fn record_expansion_and_nesting_are_bounded() {
     let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#).unwrap();
     let result = decode(&nulls, b"\x80\x80\x80\x80\x80\x80\x80\x80\x20\0");
     assert_eq!(result, Err(Error::Limit("the size of decoded data")));
@@ -253,7 +253,7 @@ fn a_faulty_registry_causes_errors() {
 }
 
 #[test]
-fn credentials_are_read_as_editors_save_them() {
+fn credential_files_accept_common_encodings() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (bytes, expected) in [
         (&b"\xef\xbb\xbfa:b\r\n"[..], Some("Basic YTpi")),

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_are_named_once() {
+    fn duplicates_are_reported_once() {
         let doubles = doubles(["a", "b", "a", "a", "c"].into_iter());
         assert_eq!(doubles, HashSet::from_iter(["a"]));
     }

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_cut_from_chunks_of_any_size() {
+    fn frames_are_parsed_from_chunks_of_any_size() {
         let bytes = [frame(100), frame(61), frame(1_000)].concat();
         for chunk_len in [1, 7, 64, 100, bytes.len()] {
             let mut cutter = FrameCutter::new(ChunkQueue::default(), SEED);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_frame_leaves_the_next_whole() {
+    fn a_skipped_frame_leaves_the_next_intact() {
         let (skipped, kept) = (frame(500), frame(61));
         let mut cutter = FrameCutter::new(ChunkQueue::default(), SEED);
         cutter.push(Bytes::copy_from_slice(&skipped[..100]));

@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_longer_than_a_message_comes_in_parts_that_fit() {
+    fn a_long_list_is_split_across_messages() {
         let long = "x".repeat(30_000);
         let name = |at: usize| match at % 3 {
             0 => format!("{at:05}"),
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_nothing_is_complete() {
+    fn an_empty_list_is_complete() {
         for (all, after) in [(Vec::new(), ""), (vec![line("a".to_owned())], "a")] {
             let part = part_of(all, after);
             let is_last = true;

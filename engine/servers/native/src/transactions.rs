@@ -146,7 +146,7 @@ mod tests {
     use millrace_wire::{Response, StreamKind};
 
     #[test]
-    fn a_list_that_is_longer_than_a_message_is_cut_to_what_fits() {
+    fn a_long_list_is_truncated_to_one_message() {
         let info = |at: usize| TransactionInfo {
             id: format!("{at:05}{}", "x".repeat(30_000)),
             state: "Ongoing".to_owned(),

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_what_is_known_and_no_more() {
+    fn a_line_omits_unknown_fields() {
         let by = Origin {
             principal: Some("User:a\"b\n".into()),
             address: "10.0.0.1".parse().ok(),

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_keeps_its_text_inside() {
+    fn label_values_are_escaped() {
         assert_eq!(escaped("a\"} 1\n\\"), r#"a\"} 1\n\\"#);
     }
 }

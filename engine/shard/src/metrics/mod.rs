@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_sendable_and_holds_what_was_counted() {
+    fn a_snapshot_is_send_and_contains_the_counts() {
         fn assert_send<T: Send>(value: T) -> T {
             value
         }
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "never decreased by more than it was increased")]
-    fn a_gauge_below_zero_is_a_bug() {
+    fn a_negative_gauge_panics() {
         ShardMetrics::new(ShardId(0)).lower(Gauge::Connections, 1);
     }
 }

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_young_and_has_memory() {
+    fn process_start_time_and_memory_are_read() {
         let usage = usage().unwrap();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let age = now.as_secs_f64() - usage.started;

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_minute_has_its_own_and_old_ones_go() {
+    fn slow_batches_are_kept_per_minute_and_expire() {
         let (slow, start) = (SlowBatches::default(), Instant::now());
         for minute in 0..20 {
             let now = start + MINUTE * minute;

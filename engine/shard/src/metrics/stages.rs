@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_has_what_came_after_its_beginning() {
+    fn a_window_contains_only_samples_after_its_start() {
         let recorder = StageRecorder::new();
         let start = Instant::now();
         for minute in 0..20 {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn few_topics_are_watched_and_only_for_a_time() {
+    fn watched_topics_are_limited_and_expire() {
         let recorder = StageRecorder::new();
         let start = Instant::now();
         recorder.record(Stage::Ack, TOPIC, 5_000);

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_share_the_page_and_give_it_back() {
+    fn bytes_share_the_page_and_release_it() {
         let page = Rc::new(vec![1, 2, 3]);
         let bytes = share(Page(Rc::clone(&page)));
         assert_eq!(bytes.as_ptr(), page.as_ptr());

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loan_is_read_elsewhere_and_dropped_at_home() {
+    fn a_lent_page_is_read_remotely_and_dropped_by_its_owner() {
         let (lender, returned) = Lender::new();
         let (page, shared) = page(LEND_FROM);
         let lent = lender.lend(vec![shared.slice(..100), shared]);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_copied_and_nothing_comes_back() {
+    fn small_chunks_are_copied_instead_of_lent() {
         let (lender, returned) = Lender::new();
         let (page, shared) = page(LEND_FROM - 1);
         let lent = lender.lend(vec![shared.slice(..10), shared.slice(10..)]);

@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_starts_again_is_the_same() {
+    fn the_reader_id_is_stable_across_reconnects() {
         let of = |context, id| reader_id(IpAddr::from([127, 0, 0, context]), id);
         assert_eq!(of(1, Some("a")), of(1, Some("a")));
         assert_ne!(of(1, Some("a")), of(2, Some("a")));

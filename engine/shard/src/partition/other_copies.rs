@@ -65,7 +65,7 @@ mod tests {
     const ALL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
     #[test]
-    fn an_eligible_replica_is_waited_for_without_an_end_and_another_for_a_while() {
+    fn only_eligible_replicas_are_awaited_indefinitely() {
         let (mut copies, now) = (OtherCopies::default(), Instant::now());
         copies.assign(ALL[0], &ALL, &[]);
         assert!(!copies.is_awaited(now));

@@ -581,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_are_named() {
+    fn records_without_a_key_are_reported() {
         let keys: [Option<&[u8]>; 4] = [Some(b"a"), None, Some(b""), None];
         for compression in Compression::ALL {
             let refused = refused(&compacted(), &batch(&keys, b"v", compression));
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_in_pieces_is_one() {
+    fn a_fragmented_frame_is_reassembled() {
         let frame = frame(&[None], b"value", Compression::None);
         let pieces: Vec<Bytes> = frame.chunks(7).map(Bytes::copy_from_slice).collect();
         assert_eq!(whole_batch(&pieces), whole_batch(&[frame]));
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_not_unpacked_beyond_the_limit() {
+    fn decompression_stops_at_the_limit() {
         let value = vec![0; 2 * AT_ONCE];
         for compression in Compression::ALL {
             let batch = batch(&[Some(b"k")], &value, compression);
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn compressed_records_that_are_none_are_refused() {
+    fn invalid_compressed_records_are_rejected() {
         let keys: [Option<&[u8]>; 3] = [None; 3];
         for compression in Compression::ALL.into_iter().skip(1) {
             let good = batch(&keys, b"a value with room", compression);
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_timestamp_of_compressed_records_is_put_right() {
+    fn the_max_timestamp_of_compressed_records_is_corrected() {
         let good = batch(&[None; 3], b"value", Compression::Lz4);
         for wrong in [-1, 0, i64::MAX] {
             let wrong = with(&good, 35, &i64::to_be_bytes(wrong));
@@ -657,7 +657,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_has_its_batches_in_its_codec() {
+    fn batches_are_recompressed_to_the_topic_codec() {
         for codec in Compression::ALL {
             let settings = TopicSettings {
                 compression_type: CompressionType::Codec(codec),
@@ -700,7 +700,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_looked_at_closely_at_first_and_after_an_error() {
+    fn full_validation_applies_initially_and_after_an_error() {
         let client = ValidationSampler::default();
         let closely = |count| {
             let validations = (0..count).map(|_| client.validation(Compression::Zstd));

@@ -210,7 +210,7 @@ mod tests {
     use futures_lite::future::{block_on, pending};
 
     #[test]
-    fn one_address_that_answers_is_enough() {
+    fn one_reachable_address_is_enough() {
         let race = |outcomes: &[Option<Result<u8, u8>>]| {
             let future = |outcome: Option<Result<u8, u8>>| {
                 Box::pin(async move {

@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_bound() {
+    fn backoff_grows_to_its_maximum() {
         for (failures, longest) in [(1, 50), (2, 100), (3, 200), (9, 500), (u32::MAX, 500)] {
             let longest = Duration::from_millis(longest);
             let pause = pause_after(failures, false);

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_too_many_are_dropped() {
+    fn overflow_drops_the_oldest_messages() {
         let peer_queue = PeerQueue::default();
         let messages = u32::try_from(MAX_MESSAGES).unwrap() + 10;
         for number in 0..messages {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn long_ones_are_bounded_by_their_bytes() {
+    fn the_queue_is_bounded_in_bytes() {
         let peer_queue = PeerQueue::default();
         let long = Bytes::from(vec![7; quorum::MAX_MESSAGE_LEN]);
         for _ in 0..20 {

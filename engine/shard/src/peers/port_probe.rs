@@ -68,7 +68,7 @@ mod tests {
     use millrace_runtime::Kind;
 
     #[test]
-    fn a_host_is_gone_only_if_all_of_its_addresses_refuse() {
+    fn a_host_is_down_only_if_all_addresses_refuse_connections() {
         let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let (closed, open) = (bind(), bind());
         let addresses = [&closed, &open].map(|socket| socket.local_addr().unwrap());
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_port_is_refused() {
+    fn a_closed_port_is_detected() {
         for any in ["127.0.0.1:0", "[::1]:0"] {
             let socket = UdpSocket::bind(any).unwrap();
             let address = socket.local_addr().unwrap();

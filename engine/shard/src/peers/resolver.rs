@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn late_answers_are_used_and_the_last_addresses_outlive_failures() {
+    fn late_results_are_used_and_cached_addresses_survive_failures() {
         let test = async {
             let resolver = Resolver {
                 lookup: scripted,

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_of_each_log_counts_and_only_a_nearer_one_wakes() {
+    fn only_an_earlier_deadline_causes_a_wakeup() {
         let deadlines = Deadlines::default();
         let is_woken = |noted: &dyn Fn()| {
             let nearer = deadlines.nearer();

@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_those_of_the_topic_and_only_of_partitions_that_exist() {
+    fn topic_settings_apply_only_to_existing_partitions() {
         let topics = topics(2);
         assert_eq!(topics.settings(log(1)).unwrap().retention_ms, Some(5));
         let refusal = topics.settings(log(2)).unwrap_err();

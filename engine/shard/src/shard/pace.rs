@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn many_listings_together_handle_few_slices_between_two_turns_of_a_producer() {
+    fn concurrent_listings_yield_to_producers() {
         const LISTINGS: usize = 20;
         const ITEMS: usize = 20 * SLICE_ITEMS;
         run(|| async {

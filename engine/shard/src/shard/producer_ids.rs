@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_used_once_and_no_further() {
+    fn an_id_block_is_used_once_and_not_exceeded() {
         let ids = ProducerIds::default();
         assert_eq!(ids.take(), None);
         ids.refill(ProducerId(1_000), 2);

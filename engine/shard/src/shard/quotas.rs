@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_spend_from_one_account_and_a_debt_outlives_its_connections() {
+    fn shards_share_a_quota_and_debt_survives_disconnects() {
         let accounts = Arc::<Accounts>::default();
         let shards = [0, 1].map(|_| ShardQuotas::new(Arc::clone(&accounts)));
         let meters = || {

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_and_a_flipped_bit_are_damage() {
+    fn decompression_bombs_and_bit_flips_are_errors() {
         let (log, mut scratch) = (LogId::default(), Decompressor::new());
         let zstd = frame(Compression::Zstd);
         let bomb = decode(log, &zstd, Offset(0), &mut scratch, 10).unwrap_err();

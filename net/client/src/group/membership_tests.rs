@@ -177,7 +177,7 @@ fn partitions_released_during_a_heartbeat_are_reported_by_the_next() {
 }
 
 #[test]
-fn a_partition_that_comes_back_while_it_is_released_is_started_afterwards() {
+fn a_partition_reassigned_during_revocation_starts_afterwards() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     fixture.wake();
     assert_eq!(fixture.give(assignment(1, &[0])), ["release 1"]);
@@ -190,7 +190,7 @@ fn a_partition_that_comes_back_while_it_is_released_is_started_afterwards() {
 }
 
 #[test]
-fn a_fenced_member_loses_everything_and_joins_again_with_empty_hands() {
+fn a_fenced_member_rejoins_without_partitions() {
     for code in [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId] {
         let mut fixture = Fixture::reading(&options(), &[0, 1]);
         fixture.wake();
@@ -208,7 +208,7 @@ fn a_fenced_member_loses_everything_and_joins_again_with_empty_hands() {
 }
 
 #[test]
-fn a_fence_that_follows_a_fence_waits() {
+fn repeated_fencing_backs_off() {
     let mut fixture = Fixture::begin(&options());
     fixture.give(Input::Tick);
     assert!(fixture.give(error(ErrorCode::UnknownMemberId)).is_empty());
@@ -243,7 +243,7 @@ fn retriable_errors_back_off_and_keep_the_partitions() {
 }
 
 #[test]
-fn an_answer_that_is_lost_is_made_up_for() {
+fn a_member_recovers_from_a_lost_response() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     fixture.wake();
     // The coordinator has moved the member to epoch 2 with [0], but the response is lost.
@@ -311,7 +311,7 @@ fn leaving_waits_for_the_response_in_flight() {
 }
 
 #[test]
-fn an_application_that_stalls_gives_everything_to_the_others_and_may_come_back() {
+fn a_stalled_application_releases_its_partitions_and_can_rejoin() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     assert_eq!(
         fixture.give(Input::Stalled),

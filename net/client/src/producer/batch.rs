@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn another_stamp_gives_the_frame_that_it_would_have_had() {
+    fn a_restamped_frame_equals_a_new_frame() {
         let log = LogId::default();
         let (mut patched, mut fresh) = (batch(), batch());
         patched.stamp = Some(stamp(1, 2));

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_batch_moves_on_only_from_its_own_partition() {
+    fn a_closed_batch_advances_only_its_own_sticky_partition() {
         let sticky = Sticky::new(3);
         let first = sticky.current();
         sticky.batch_closed((first + 1) % 3);

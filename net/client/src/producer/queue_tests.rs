@@ -206,7 +206,7 @@ impl History {
 
 /// Acknowledged records are stored once and in order, and rejected records are not stored.
 #[test]
-fn random_faults_neither_lose_nor_double_nor_reorder() {
+fn random_faults_cause_no_loss_duplicates_or_reordering() {
     for seed in 0..HISTORIES {
         let mut history = History::new(seed);
         let mut results = Vec::new();
@@ -246,7 +246,7 @@ fn check(seed: u64, history: &History, results: Vec<BatchResult>) {
 }
 
 #[test]
-fn a_refused_batch_waits_before_it_goes_again() {
+fn a_rejected_batch_backs_off_before_retry() {
     let mut history = History::new(0);
     let (gathering, outcome) = gathering(0, history.now);
     history.queue.accept(gathering);
@@ -283,7 +283,7 @@ fn batches_for_another_broker_are_redirected_at_once() {
 }
 
 #[test]
-fn an_acknowledgement_too_many_is_an_error() {
+fn an_unexpected_acknowledgement_is_an_error() {
     let mut history = History::new(0);
     let ack = Ack::appended(Offset(0), Timestamp(1), Offset(0));
     assert!(matches!(

@@ -78,7 +78,7 @@ fn version_1_and_all_ecdsa_signatures_are_accepted() {
 }
 
 #[test]
-fn a_refusal_names_its_cause() {
+fn a_rejection_names_its_cause() {
     for (trusted, chain, cause) in [
         ("v1-ca", &["v1"][..], "UnknownIssuer"),
         ("ca", &["v1-of-intermediate"], "UnknownIssuer"),

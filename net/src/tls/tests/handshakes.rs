@@ -237,7 +237,7 @@ fn only_the_listed_suites_are_served() {
 }
 
 #[test]
-fn suites_that_no_client_could_use_are_refused() {
+fn suites_that_no_client_could_use_are_rejected() {
     let misspelled = with_suites(&["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA256"]);
     assert_error_contains(misspelled.check(), &["`TLS_AES_256_GCM_SHA256` is not"]);
     let of_another_version = TlsOptions {

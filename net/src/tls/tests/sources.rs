@@ -112,7 +112,7 @@ fn encrypted_keys_are_read_with_their_password_only() {
 }
 
 #[test]
-fn trust_stores_give_what_java_trusts() {
+fn trust_stores_match_java_behaviour() {
     for (name, password, expected) in [
         ("trust.jks", Some(STORE_PASSWORD), "ca"),
         ("trust.jks", None, "ca"),

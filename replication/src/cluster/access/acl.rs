@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_lead_to_their_values_and_back() {
+    fn numeric_codes_round_trip() {
         for operation in Operation::ALL {
             assert_eq!(Operation::from_number(operation.number()), Some(*operation));
         }
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_find_what_kafka_finds() {
+    fn filters_match_as_in_kafka() {
         use PatternType::{Literal, Prefixed};
         let rules = [
             acl("app-one", Literal),
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_could_never_be_are_refused() {
+    fn invalid_acls_are_rejected() {
         let good = acl("orders", PatternType::Literal);
         assert_eq!(good.check(), Ok(()));
         let cluster = Acl {

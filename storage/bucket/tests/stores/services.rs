@@ -42,7 +42,7 @@ fn each_provider_sends_conditions_and_ranges() {
 }
 
 #[test]
-fn a_store_that_ignores_a_condition_is_refused() {
+fn a_store_that_ignores_a_condition_is_rejected() {
     for (ignores, why) in [("if-none-match", "twice"), ("if-match", "outdated")] {
         let (endpoint, mock) = Mock {
             ignores,
@@ -157,7 +157,7 @@ fn each_provider_sends_the_checksum_of_an_upload() {
 }
 
 #[test]
-fn an_archived_object_is_no_outage() {
+fn an_archived_object_is_not_an_outage() {
     for (provider, status, code) in [
         (S3, 403, "InvalidObjectState"),
         (AZURE, 409, "BlobArchived"),

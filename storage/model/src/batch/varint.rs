@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_as_protocol_buffers_documents() {
+    fn varints_match_the_protobuf_examples() {
         let documented: [(i64, &[u8]); 8] = [
             (0, &[0]),
             (-1, &[1]),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_magnitude_reads_back_and_every_cut_is_seen() {
+    fn varints_round_trip_and_truncation_is_detected() {
         for shift in 0..64 {
             for value in [
                 1_i64 << shift,
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_beyond_the_type_are_refused() {
+    fn overflow_is_rejected() {
         assert_eq!(read_int(&mut &[0xff, 0xff, 0xff, 0xff, 0x1f][..]), None);
         assert_eq!(read_int(&mut &[0x80, 0x80, 0x80, 0x80, 0x80, 0][..]), None);
         let mut longest = [0xff; 10];

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_typing_errors_are_put_right() {
+    fn only_typos_get_suggestions() {
         for (typed, meant) in [
             ("retention.mz", "retention.ms"),
             ("retenton.bytes", "retention.bytes"),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_of_the_same_thing_are_translated() {
+    fn aliases_are_translated() {
         let error_for = |name, value| unknown(name, value);
         assert_eq!(
             error_for("log.retention.hours", "168"),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_lead_to_settings() {
+    fn aliases_map_to_existing_settings() {
         let find = SettingDefinition::find;
         for &(other, known, _) in OTHER_NAMES {
             assert!(find(known).is_some() && find(other).is_none(), "{other}");

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_named_by_partition_and_broker() {
+    fn replicas_are_identified_by_partition_and_broker() {
         let named = ThrottledReplicas::parse("3:1, 1:2,0:1").unwrap();
         assert!(named.contains(PartitionId(3), BrokerId(1)));
         assert!(!named.contains(PartitionId(2), BrokerId(1)));

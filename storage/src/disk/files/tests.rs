@@ -49,7 +49,7 @@ fn flags(file: &OpenFile) -> i32 {
 }
 
 #[test]
-fn a_page_that_was_cut_keeps_its_buffer() {
+fn a_truncated_page_keeps_its_buffer() {
     run(async |_| {
         let disk = FileDisk::direct();
         let cut = disk.freeze(disk.buffer(4 * BLOCK_LEN), BLOCK_LEN);

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_plain_bytes_would_be_and_its_copies_stay_as_they_were() {
+    fn content_matches_a_byte_vector_and_clones_are_isolated() {
         let mut rng = fastrand::Rng::with_seed(1);
         let (mut content, mut plain) = (Content::default(), Vec::new());
         for _ in 0..2_000 {

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_follows_from_the_seed() {
+    fn the_seed_determines_the_task_order() {
         assert_eq!(order(1), order(1));
         assert!((2..20).any(|seed| order(seed) != order(1)));
     }

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_not_durable_leaves_any_sectors_and_perhaps_no_length() {
+    fn a_crash_may_lose_sectors_and_length_of_an_unsynced_write() {
         let mut image = Image::default();
         write(&mut image, 0, 1, false);
         let seen = crashes(&image);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_write_takes_the_place_of_an_earlier_one_for_ever() {
+    fn a_durable_write_permanently_replaces_an_earlier_one() {
         let mut image = Image::default();
         write(&mut image, 0, 1, false);
         write(&mut image, 0, 2, true);
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_in_flight_may_be_there_in_part() {
+    fn an_in_flight_write_may_be_torn() {
         let mut image = Image::default();
         write(&mut image, 0, 1, true);
         image.begin_write(0, &page(2, 1), || false);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_may_be_lost_until_synced_and_brings_nothing_back() {
+    fn a_truncation_is_durable_only_after_a_sync() {
         let mut image = Image::default();
         write(&mut image, 0, 1, true);
         image.set_len(SECTOR_LEN);
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_write_beyond_the_end_brings_the_truncation_before_it() {
+    fn a_durable_write_past_the_end_persists_an_earlier_truncation() {
         let mut image = Image::default();
         write(&mut image, 0, 1, true);
         image.set_len(SECTOR_LEN);
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_leaves_some_sectors_and_no_length_it_did_not_reach() {
+    fn a_failed_write_may_be_partially_applied() {
         let mut image = Image::default();
         let stamp = image.begin_write(0, &page(1, 1), || false);
         image.fail_write(stamp, |index| index == 1);
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_leaves_a_write_in_flight_open() {
+    fn a_sync_does_not_cover_an_in_flight_write() {
         let mut image = Image::default();
         write(&mut image, 0, 1, false);
         image.begin_write(BLOCK_LEN, &page(2, 1), || false);

@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_durable_takes_its_files_with_it() {
+    fn a_crash_may_lose_an_unsynced_directory_with_its_files() {
         let mut tree = tree();
         tree.create_dir(Path::new("/a/c")).unwrap();
         tree.create(Path::new("/a/c/1")).unwrap();

@@ -53,7 +53,7 @@ fn confirmed_writes_survive_a_crash_at_every_point() {
 }
 
 #[test]
-fn a_lying_disk_loses_what_it_confirmed() {
+fn a_disk_that_ignores_sync_loses_confirmed_writes() {
     let lost = (0..20).any(|seed| {
         let disk = MemoryDisk::new(seed);
         disk.lie(true);
@@ -69,7 +69,7 @@ fn a_lying_disk_loses_what_it_confirmed() {
 }
 
 #[test]
-fn planned_faults_strike_once_and_in_time() {
+fn planned_faults_fire_once_on_schedule() {
     let disk = MemoryDisk::new(3);
     run(3, async move {
         let file = disk.open(Path::new("/file"), DURABLE).await.unwrap();
@@ -92,7 +92,7 @@ fn planned_faults_strike_once_and_in_time() {
 }
 
 #[test]
-fn a_full_disk_heals() {
+fn a_full_disk_recovers() {
     let disk = MemoryDisk::new(4);
     run(4, async move {
         let block = BLOCK_LEN as u64;
@@ -123,7 +123,7 @@ fn a_full_disk_heals() {
 }
 
 #[test]
-fn rot_is_in_the_named_bit_only() {
+fn bit_rot_changes_only_the_given_bit() {
     let disk = MemoryDisk::new(5);
     let rotten = disk.clone();
     run(5, async move {
@@ -156,7 +156,7 @@ fn every_recorded_prefix_can_be_seen() {
 
 #[test]
 #[should_panic(expected = "two overlapping writes are in flight")]
-fn overlapping_writes_are_refused() {
+fn overlapping_writes_are_rejected() {
     let tasks = LocalTasks::new(7);
     let disk = MemoryDisk::new(7);
     let spawner = tasks.clone();

@@ -88,7 +88,7 @@ fn a_rebuilt_head_lists_gaps_and_keeps_their_objects() {
 }
 
 #[test]
-fn an_older_head_gives_way_to_the_objects_that_replaced_its_own() {
+fn an_older_head_adopts_replacement_objects() {
     let (bucket, _) = filled(8);
     let older = bucket.object(&keys::head(LOG));
     let mut writer = leader(&bucket, 2);

@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_made_for_each_operation_with_each_resource() {
+    fn an_acl_is_created_per_operation_and_resource() {
         let line = "add alice read,write topic:orders group:readers";
         let rules = Line::parse_from(line.split(' ')).rules.all();
         let written = rules.iter().map(|rule| RuleArguments(rule).to_string());
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_written_as_it_is_read() {
+    fn an_acl_round_trips() {
         for written in [
             "topic:orders",
             "topic:pay*",

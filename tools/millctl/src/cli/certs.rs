@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_founded_by_all_or_joined_through_one() {
+    fn a_cluster_is_bootstrapped_by_all_brokers_or_joined_through_one() {
         let broker = |id: u32| Broker {
             id,
             name: String::new(),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_of_all_brokers_or_of_one() {
+    fn a_host_applies_to_all_brokers_or_one() {
         let host = |node, host: &str| {
             let host = host.to_owned();
             Ok(Host { node, host })

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_client_have_their_exit_codes() {
+    fn client_errors_map_to_exit_codes() {
         let broker = |code| ClientError::Broker {
             code,
             message: "no".into(),

@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_without_a_mark_is_reported_not_guessed() {
+    fn utf_16_without_a_bom_is_reported() {
         for text in TEXTS {
             for order in [Order::Little, Order::Big] {
                 let expected = (Vec::new(), Some(EncodingError::Unmarked(order)));
@@ -416,13 +416,13 @@ mod tests {
     }
 
     #[test]
-    fn a_code_page_is_read_when_it_is_named() {
+    fn an_explicit_code_page_is_decoded() {
         let text = read(b"Gr\xf6\xdfe \x805\r\n", Encoding::Windows1252);
         assert_eq!(text, ("Größe €5\r\n".as_bytes().to_vec(), None));
     }
 
     #[test]
-    fn all_other_bytes_pass_as_they_are() {
+    fn other_bytes_pass_through_unchanged() {
         let rng = &mut fastrand::Rng::with_seed(7);
         let noise: Vec<u8> = (0..9_000).map(|_| rng.u8(1..)).collect();
         let cases: [&[u8]; 11] = [

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_error_in_words() {
+    fn a_broken_pipe_prints_no_error() {
         let failure = Failure::from_stdout(&io::Error::from(io::ErrorKind::BrokenPipe));
         assert_eq!((failure.exit, failure.message.as_str()), (Exit::Pipe, ""));
         let full = Failure::from_stdout(&io::Error::from(io::ErrorKind::StorageFull));

@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reversed_time_range_is_refused() {
+    fn a_reversed_time_range_is_rejected() {
         let slow = |since: &str, until: &str| Slow {
             shard: None,
             topic: None,

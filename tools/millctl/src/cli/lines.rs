@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_cut_wherever_the_reads_end() {
+    fn lines_are_split_across_read_boundaries() {
         let expected = numbered(&[b"one", b"", b"two\r", b"\xff\x00", b"last"]);
         let whole = lines(vec![b"one\n\ntwo\r\n\xff\x00\nlast"], 10);
         assert_eq!(whole, (expected.clone(), None));
@@ -278,13 +278,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_no_record_and_a_newline_is_an_empty_one() {
+    fn empty_input_has_no_record_and_a_newline_has_an_empty_record() {
         assert_eq!(lines(vec![], 10), (vec![], None));
         assert_eq!(lines(vec![b"\n"], 10), (numbered(&[b""]), None));
     }
 
     #[test]
-    fn a_line_that_is_too_long_is_named_after_the_lines_before_it() {
+    fn a_line_that_is_too_long_is_reported_after_the_lines_before_it() {
         let before = numbered(&[b"1", b"2"]);
         assert_eq!(lines(vec![b"1\n2\n12345\nx\n"], 4), (before, Some(3)));
         let unterminated = lines(vec![b"1\n", b"123", b"45", b"6789"], 4);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_none_is_named_by_its_line() {
+    fn invalid_text_is_reported_with_its_line() {
         use super::super::encoding::{Encoding, TextReader};
         let source = TextReader::new(&b"\xff\xfea\0\n\0b\0\n\0\0\xdcc\0"[..], Encoding::Auto);
         let mut blocks = LineBlocks::new(source, 10);

@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_the_console_shows_are_read() {
+    fn console_commands_are_parsed() {
         use millrace_console::commands::{
             alter_topic, create_topic, delete_group, delete_topic, describe_topic, produce,
             reset_group,

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_lines_up() {
+    fn table_columns_are_aligned() {
         let row = |cells: [&str; 3]| cells.map(String::from).to_vec();
         let rows = [
             row(["NAME", "PARTITIONS", "ID"]),

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_to_start_is_parsed() {
+    fn the_start_position_is_parsed() {
         let time = OffsetSpec::Timestamp(Timestamp(1_700_000_000_000));
         let cases = [
             ("earliest", OffsetSpec::Earliest),

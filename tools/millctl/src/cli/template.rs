@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_unfinished_escapes_are_refused() {
+    fn unknown_and_unfinished_escapes_are_rejected() {
         for template in ["%", "%x", "\\", "\\q", "\\x1", "\\xgg", "a%"] {
             assert!(Template::parse(template).is_err(), "{template}");
         }

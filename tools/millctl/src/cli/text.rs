@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn suspicious_input_is_reported_once_or_refused() {
+    fn suspicious_input_is_reported_once_or_rejected() {
         let mut text = lines(None);
         assert_eq!(text.check(&block(b"a\r\nb\r")).unwrap(), None);
         let warning = text.check(&block(b"a\nGr\xf6\xdfe\n")).unwrap().unwrap();

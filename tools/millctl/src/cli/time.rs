@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn milliseconds_and_rfc_3339_are_understood() {
+    fn milliseconds_and_rfc_3339_are_parsed() {
         let cases = [
             ("0", 0),
             ("1700000000123", 1_700_000_000_123),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_of_time_are_understood() {
+    fn durations_are_parsed() {
         let cases = [
             ("0s", 0),
             ("90s", 90_000),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn times_ago_and_days_are_understood_or_explained() {
+    fn relative_times_and_dates_are_parsed_or_rejected() {
         let now = 1_700_000_000_000;
         let at = |text: &str| timestamp_at(text, now);
         assert_eq!(at("2 hours ago"), Ok(Timestamp(now - 7_200_000)));
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_match_the_calendar() {
         for date in [
             "1970-01-01",
             "1999-12-31",
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_times_are_refused() {
+    fn invalid_times_are_rejected() {
         let cases = [
             "",
             "-1",

@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_does_not_exist_is_named() {
+    fn a_partition_that_does_not_exist_is_reported() {
         let leader = PartitionLeader {
             broker: None,
             epoch: LeaderEpoch(1),

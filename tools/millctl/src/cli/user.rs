@@ -423,7 +423,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_is_drawn_has_160_bits_and_never_comes_twice() {
+    fn generated_passwords_are_unique_and_have_160_bits() {
         let [one, other] = [(); 2].map(|()| draw_password().unwrap());
         assert_eq!(one.expose().len(), 32);
         assert!(one.expose().iter().all(|letter| LETTERS.contains(letter)));

@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_without_its_key_signs_nothing() {
+    fn a_ca_without_its_key_cannot_sign() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::open(dir.path(), None).unwrap();
         fs::remove_file(authority.key_file()).unwrap();
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_not_called_like_a_broker() {
+    fn a_host_cannot_use_a_broker_name() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::open(dir.path(), None).unwrap();
         let name = PeerName {

@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_made_once_and_found_again() {
+    fn a_cluster_is_created_once_and_reopened() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("a \"quoted\" place");
         let three = NonZeroU32::new(3);

@@ -13,7 +13,7 @@ fn text(bytes: Vec<u8>) -> String {
 }
 
 #[test]
-fn a_cluster_is_closed_opened_to_a_user_and_entered_again_without_its_passwords() {
+fn a_cluster_is_secured_and_access_is_recovered_without_passwords() {
     let mut broker = TestBroker::start();
     let place = tempfile::tempdir().unwrap();
     let file = |name: &str| place.path().join(name).to_str().unwrap().to_owned();

@@ -73,7 +73,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
 }
 
 #[test]
-fn lines_come_back_byte_for_byte_also_after_a_kill() {
+fn lines_round_trip_and_survive_a_kill() {
     let mut broker = TestBroker::start();
     broker.ok(&["topic", "create", "lines", "--partitions", "1"], b"");
     let mut input = Vec::new();
@@ -110,7 +110,7 @@ fn the_last_line_needs_no_newline_and_every_compression_works() {
 /// Bytes that Windows editors and shells add to text are stripped unless the user asks to keep
 /// them.
 #[test]
-fn text_is_sent_as_it_is_meant() {
+fn text_encodings_are_converted_to_utf_8() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     let utf16: Vec<u8> = "\u{feff}k:Gr\u{f6}\u{df}e\r\nk:2\r\n"
@@ -325,7 +325,7 @@ fn consuming_starts_and_stops_at_the_given_positions() {
 }
 
 #[test]
-fn following_prints_what_comes_and_ends_when_interrupted() {
+fn follow_prints_new_records_until_interrupted() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "2"], b"");
     let mut following = broker
@@ -372,7 +372,7 @@ fn a_member_that_is_terminated_leaves_its_group() {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_the_command_quietly() {
+fn a_broken_pipe_ends_the_command_quietly() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     broker.ok(
@@ -394,7 +394,7 @@ fn a_reader_that_goes_away_ends_the_command_quietly() {
 }
 
 #[test]
-fn a_line_that_is_too_long_is_named_and_those_before_it_are_kept() {
+fn a_line_that_is_too_long_is_reported_and_those_before_it_are_kept() {
     let broker = TestBroker::start();
     let create = [
         "topic",

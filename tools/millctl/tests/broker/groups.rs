@@ -100,7 +100,7 @@ fn a_group_is_listed_described_and_resumed() {
 }
 
 #[test]
-fn offsets_are_reset_everywhere_once_it_is_meant() {
+fn offsets_are_reset_only_when_confirmed() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "2"], b"");
     broker.ok(&["topic", "create", "u", "--partitions", "1"], b"");

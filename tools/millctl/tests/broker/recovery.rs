@@ -142,7 +142,7 @@ fn a_missing_folder_is_moved_back_or_reported() {
 }
 
 #[test]
-fn empty_files_beside_the_segments_cost_no_record() {
+fn empty_files_beside_the_segments_lose_no_record() {
     let mut broker = TestBroker::start_with(&["--journal", "on"]);
     let id = fill(&broker);
     broker.kill();

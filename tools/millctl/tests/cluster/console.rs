@@ -150,7 +150,7 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
 }
 
 #[test]
-fn a_silent_broker_is_named_and_does_not_block_responses() {
+fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
     let cluster = filled();
     cluster.signal(3, "-STOP");
     let response = eventually("the third broker is missed", || {

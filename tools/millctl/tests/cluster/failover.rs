@@ -10,7 +10,7 @@ fn commands_wait_for_the_new_leader_and_coordinator() {
 }
 
 #[test]
-fn commands_wait_for_the_successor_of_a_silent_broker() {
+fn commands_wait_for_the_successor_of_an_unresponsive_broker() {
     run_commands_after("-STOP");
 }
 

@@ -179,7 +179,7 @@ fn a_broker_of_another_cluster_does_not_start() {
 }
 
 #[test]
-fn the_data_of_another_broker_is_left_alone() {
+fn the_data_of_another_broker_is_not_modified() {
     let cluster = TestCluster::new();
     let data = |id: u32| cluster.place().join(format!("broker-{id}/data"));
     let text = |path: &Path| path.to_str().unwrap().to_owned();
@@ -412,7 +412,7 @@ fn a_restart_does_not_take_memory_for_each_partition() {
 }
 
 #[test]
-fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back() {
+fn nothing_is_acknowledged_until_min_isr_is_restored() {
     let mut cluster = TestCluster::new();
     let create = [
         "topic",
@@ -441,7 +441,7 @@ fn with_fewer_than_min_insync_alive_nothing_is_acknowledged_until_they_are_back(
 }
 
 #[test]
-fn when_all_were_gone_and_come_back_in_the_wrong_order_a_reader_goes_on() {
+fn a_consumer_resumes_after_a_full_restart_in_the_wrong_order() {
     let cluster = TestCluster::new();
     let create = ["topic", "create", "orders", "--partitions", "3"];
     let made = cluster.millctl(&create).output().unwrap();

@@ -133,7 +133,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
 }
 
 #[test]
-fn batches_behind_a_refused_one_wait_for_it_when_the_broker_can_take_them_again() {
+fn pipelined_batches_wait_for_the_retry_of_a_rejected_batch() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2]);
     let mut kafka = cluster.connect(1);
@@ -213,7 +213,7 @@ fn the_load_generator_follows_leaders() {
 }
 
 #[test]
-fn a_refusal_by_a_follower_names_the_leader() {
+fn a_rejection_by_a_follower_names_the_leader() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2, 3]);
     let leader = cluster.partition(2, TOPIC);
@@ -322,7 +322,7 @@ fn unregister(cluster: &Cluster, broker_id: i32) -> ErrorCode {
 }
 
 #[test]
-fn a_cluster_is_run_by_kafka_requests() {
+fn a_cluster_is_administered_through_kafka_requests() {
     let cluster = Cluster::start();
     cluster.create(TOPIC, &[1, 2, 3]);
 

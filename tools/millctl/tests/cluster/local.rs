@@ -41,7 +41,7 @@ fn fails(args: &[&str], dir: &Path) -> String {
 }
 
 #[test]
-fn certificates_are_made_added_and_renewed() {
+fn certificates_are_created_added_and_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("certs");
     let make = [
@@ -198,7 +198,7 @@ fn partitions_below_the_broker_minimum_are_reported() {
 }
 
 #[test]
-fn a_cluster_in_the_foreground_ends_with_it() {
+fn a_foreground_cluster_stops_with_the_command() {
     let cluster = TestCluster::new();
     let mut up = millctl(&["cluster", "up", "--json"], cluster.dir())
         .env("MILLRACE_BIN", support::broker_bin())

@@ -55,7 +55,7 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
 /// All brokers first trust both CAs, then get certificates from the new one, and then drop the old
 /// one. Brokers restart in between, because only new connections present certificates.
 #[test]
-fn a_rolling_ca_replacement_refuses_no_connection() {
+fn a_rolling_ca_replacement_rejects_no_connection() {
     let mut cluster = Cluster::start();
     let certs = cluster.dir().join("certs");
     let trusted = certs.join("ca.pem");

@@ -55,7 +55,7 @@ fn progress(cluster: &Cluster, group: &str) -> (i64, i64) {
 }
 
 #[test]
-fn no_old_state_comes_back() {
+fn stale_share_state_is_never_restored() {
     let mut cluster = Cluster::start();
     cluster.create("t", &[LEADER as i32]);
     cluster

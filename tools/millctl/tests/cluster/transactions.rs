@@ -187,7 +187,7 @@ fn a_replaced_coordinator_without_transactions_returns_no_stale_offset() {
 }
 
 #[test]
-fn a_partition_that_is_slow_holds_back_no_other_transaction() {
+fn a_slow_partition_does_not_block_other_transactions() {
     let cluster = Cluster::start_with(&[
         // A paused broker stays in the ISR for as long as the test needs.
         ("broker.session.timeout.ms", "20000"),
@@ -221,7 +221,7 @@ fn a_partition_that_is_slow_holds_back_no_other_transaction() {
 }
 
 #[test]
-fn a_commit_counts_everywhere_although_its_coordinator_dies() {
+fn a_commit_completes_despite_a_coordinator_crash() {
     let cluster = Cluster::start();
     // Each broker leads one.
     let topics = [("a", [1, 2, 3]), ("b", [2, 3, 1]), ("c", [3, 1, 2])];

@@ -15,13 +15,13 @@ fn run_many(load: Load, first: u64, histories: u64) -> brokers::Total {
 }
 
 #[test]
-fn every_history_keeps_what_was_promised_and_heals() {
+fn every_history_keeps_the_invariants_and_recovers() {
     let total = run_many(Load::Records, 0, histories());
     assert!(total.sum.acknowledged > 100 * histories(), "{total}");
 }
 
 #[test]
-fn transactions_are_whole_or_not_at_all() {
+fn transactions_are_atomic() {
     // The number of commits varies widely with a history's faults.
     let count = 4 * histories();
     let total = run_many(Load::Transactions, 0, count);
@@ -29,7 +29,7 @@ fn transactions_are_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_cluster_keeps_what_was_promised_while_people_change_it() {
+fn invariants_hold_during_administrative_changes() {
     // Product changes alter the histories, so further seeds run until both changes have occurred.
     let mut missing = vec![Fault::Reassignment, Fault::Decommission];
     for round in 0..20 {
@@ -59,7 +59,7 @@ fn a_replica_with_a_failed_companion_leaves_the_isr_and_does_not_lead() {
 }
 
 #[test]
-fn a_cut_link_does_not_stall_new_share_groups() {
+fn a_failed_link_does_not_stall_new_share_groups() {
     let summary = brokers::run_history(Load::Queues, 63).unwrap();
     assert_eq!(summary.faults.count(Fault::Cut), 3);
 }
@@ -83,7 +83,7 @@ fn a_tiered_topic_reads_like_a_local_one() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_history() {
+fn the_same_seed_gives_the_same_history() {
     let histories = [(Load::Records, 7), (Load::Cluster, 9), (Load::Tiering, 4)];
     let hashes = histories.map(|(load, seed)| {
         let first = brokers::run_history(load, seed).unwrap();
@@ -119,7 +119,7 @@ fn a_deleted_topic_does_not_keep_its_disk_marked_as_full() {
 }
 
 #[test]
-fn one_damaged_disk_costs_no_record_under_load() {
+fn one_damaged_disk_loses_no_record_under_load() {
     let total = run_many(Load::Damage, 0, 2 * histories());
     assert!(
         total.sum.faults.count(Fault::DamagedFiles) >= 2 * histories(),

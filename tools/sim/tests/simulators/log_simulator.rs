@@ -15,17 +15,17 @@ fn run_many(run: millrace_sim::RunHistory) {
 }
 
 #[test]
-fn every_history_keeps_what_was_promised() {
+fn every_history_keeps_the_invariants() {
     run_many(millrace_sim::run_history);
 }
 
 #[test]
-fn every_history_with_a_journal_keeps_what_was_promised() {
+fn every_journal_history_keeps_the_invariants() {
     run_many(millrace_sim::run_journaled_history);
 }
 
 #[test]
-fn the_same_seed_is_the_same_history() {
+fn the_same_seed_gives_the_same_history() {
     for seed in 0..20 {
         let first = millrace_sim::run_history(seed, true).unwrap();
         let second = millrace_sim::run_history(seed, true).unwrap();

@@ -57,7 +57,7 @@ fn a_wrong_truncation_is_caught() {
 }
 
 #[test]
-fn keys_that_compaction_confuses_are_caught() {
+fn a_compaction_key_collision_is_caught() {
     let failure = caught(Planted::ConfusedKeys);
     assert!(
         failure.violation.contains("the newest record of its key"),
@@ -66,7 +66,7 @@ fn keys_that_compaction_confuses_are_caught() {
 }
 
 #[test]
-fn a_deletion_that_is_forgotten_too_soon_is_caught() {
+fn early_tombstone_removal_is_caught() {
     let failure = caught(Planted::HastyDeletion);
     assert!(
         failure.violation.contains("the newest record of its key"),
@@ -75,7 +75,7 @@ fn a_deletion_that_is_forgotten_too_soon_is_caught() {
 }
 
 #[test]
-fn segments_that_are_removed_before_there_is_another_are_caught() {
+fn segment_removal_before_replacement_is_caught() {
     let failure = caught(Planted::RemovedFirst);
     // The fault is detected by a failed read or after a crash.
     let noticed = ["entity not found", "corruption, but none was injected"];

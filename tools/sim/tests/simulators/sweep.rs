@@ -132,7 +132,7 @@ sweeps! {
 }
 
 #[test]
-fn both_causes_of_the_backlog_cliff_are_found() {
+fn both_causes_of_slow_backlog_reads_are_detected() {
     let shape = |(partitions, shards)| Shape {
         partitions,
         shards,

@@ -121,7 +121,7 @@ fn code(cluster: &Script, broker: u32, from: u64) -> ErrorCode {
 }
 
 #[test]
-fn a_time_is_found_behind_a_page_in_four_requests() {
+fn a_timestamp_lookup_through_a_page_takes_four_requests() {
     let cold = Cold::start("", 1, 530, 17 << 10);
     assert!(
         cold.0
@@ -180,7 +180,7 @@ fn five_hundred_cold_partitions_all_advance_and_do_not_delay_a_hot_one() {
 }
 
 #[test]
-fn a_paused_consumer_causes_no_requests_and_gives_up_its_memory() {
+fn a_paused_consumer_sends_no_requests_and_releases_memory() {
     let cold = Cold::start("", 40, 1, 100 << 10);
     let mut paused = [0; 39];
     cold.fetch(&mut paused);

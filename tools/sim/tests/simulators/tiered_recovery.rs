@@ -64,7 +64,7 @@ fn an_unclean_leader_that_skips_the_claim_is_detected() {
 }
 
 #[test]
-fn switching_off_ends_the_wait_for_the_bucket() {
+fn disabling_tiering_ends_the_wait_for_the_bucket() {
     let cluster = with_short_leader(&[("local.retention.ms", "-2")]);
     cluster.configure(&SWITCH_OFF);
     assert_eq!(cluster.produce(10..15), 10);

@@ -184,7 +184,7 @@ fn with_unlike_local_starts() -> Script {
 }
 
 #[test]
-fn switching_off_keeps_what_all_in_sync_replicas_have() {
+fn disabling_tiering_keeps_records_held_by_all_in_sync_replicas() {
     let cluster = with_unlike_local_starts();
     cluster.configure(&SWITCH_OFF);
     cluster.until("the head is empty", || cluster.head().entries.is_empty());
@@ -196,7 +196,7 @@ fn switching_off_keeps_what_all_in_sync_replicas_have() {
 }
 
 #[test]
-fn a_replica_that_missed_switching_off_copies_the_log_again() {
+fn a_replica_that_missed_disabling_tiering_copies_the_log_again() {
     let cluster = with_unlike_local_starts();
     cluster.crash(3);
     cluster.until_in_sync(&[2]);

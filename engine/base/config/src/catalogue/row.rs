@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn values_out_of_kafka_ranges_are_refused() {
+    fn values_out_of_kafka_ranges_are_rejected() {
         for (row, typed) in [
             (boolean("a"), "1"),
             (int("threads"), "2147483648"),

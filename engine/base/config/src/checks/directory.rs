@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_another_user_names_the_command_that_hands_it_over() {
+    fn a_directory_of_another_user_reports_the_command_to_fix_it() {
         let refuse = |facts: &mut Facts| {
             facts.unwritable = Some("Permission denied (os error 13)".to_owned());
         };
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_keeps_its_data_where_it_lasts() {
+    fn a_service_requires_a_persistent_data_directory() {
         let with = |directory: &str, state: Option<&str>| {
             let layers = Layers::default().flag("data.dir", directory).unwrap();
             found_with(layers, |facts| {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn without_direct_io_the_buffered_mode_is_named_and_enough() {
+    fn missing_direct_io_suggests_buffered_mode() {
         let refuse = |facts: &mut Facts| facts.direct_io = DirectIo::Refused("EINVAL".to_owned());
         assert_one(
             &found(refuse),

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn without_groups_the_machine_is_the_limit() {
+    fn host_limits_apply_without_cgroups() {
         let whole = room(6 * GIB, 8 * GIB, Limiter::Machine);
         let (_root, kernel) = machine(&[]);
         assert_eq!((kernel.room(), kernel.waited()), (whole, Duration::ZERO));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_has_other_names_and_containers_show_its_own_group_as_the_root() {
+    fn cgroup_v1_limits_are_read_in_containers() {
         let (_root, kernel) = machine(&[
             (
                 "proc/self/cgroup",
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_quota_and_limit_of_nested_groups_count() {
+    fn the_lowest_quota_and_limit_of_nested_cgroups_apply() {
         let limits = |files: &[(&str, &str)]| {
             let resources = machine(files).1.resources(8);
             (resources.millicores, resources.memory.unwrap())

@@ -331,12 +331,12 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_machine_lacks_nothing() {
+    fn a_healthy_host_has_no_findings() {
         assert_eq!(found(|_| {}), []);
     }
 
     #[test]
-    fn the_profile_for_containers_lets_io_uring_through_and_no_more() {
+    fn the_seccomp_profile_allows_io_uring_and_blocks_unsafe_calls() {
         let profile: serde_json::Value = serde_json::from_str(SECCOMP_PROFILE).unwrap();
         assert_eq!(profile["defaultAction"], "SCMP_ACT_ALLOW");
         let rules = profile["syscalls"].as_array().unwrap();
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_is_seen_on_this_machine() {
+    fn a_port_in_use_is_detected() {
         let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let config = Layers::default()

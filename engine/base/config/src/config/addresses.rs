@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_are_taken_as_people_type_them() {
+    fn common_listener_spellings_are_accepted() {
         for (text, address) in [
             ("127.0.0.1:9092", "127.0.0.1:9092"),
             ("localhost:9092", "127.0.0.1:9092"),

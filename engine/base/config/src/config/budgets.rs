@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn explicit_settings_stay_and_the_others_make_room() {
+    fn explicit_settings_are_kept_and_other_budgets_shrink() {
         let config = fitted(&[("shard.memory.bytes", "32MiB")], container(1, 256)).unwrap();
         assert_eq!(config.shard_memory_bytes.0, 32 * MIB);
         let alone = fitted(&[], container(1, 256)).unwrap();

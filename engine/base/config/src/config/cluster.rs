@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_are_read_as_they_are_written() {
+    fn voters_round_trip() {
         let voters = Voters::parse(VOTERS).unwrap();
         assert_eq!(voters.text(), VOTERS);
         assert_eq!(voters.0[1].host, "::1");
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_alone_is_none_of_a_cluster() {
+    fn a_standalone_broker_has_no_cluster_configuration() {
         let config = configured(&[]).unwrap();
         assert!(config.cluster().is_none());
         for key in ["cluster.id", "tls.ca.file"] {
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_all_that_its_peers_know_it_by() {
+    fn a_cluster_member_requires_all_identity_settings() {
         let config = configured(&member(&[])).unwrap();
         let cluster = config.cluster().unwrap();
         assert_eq!(
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_factors_that_cannot_work_are_refused() {
+    fn invalid_timeouts_and_factors_are_rejected() {
         for (key, text) in [
             ("broker.heartbeat.interval.ms", "0"),
             ("broker.heartbeat.interval.ms", "700"),

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_directory_holds_the_metadata_unless_another_is_named() {
+    fn the_first_directory_holds_the_metadata_by_default() {
         for (file, expected) in [
             ("log.dirs=/a,", ["/a", "none"]),
             ("log.dirs=/a, /b", ["/a", "/a,/b"]),

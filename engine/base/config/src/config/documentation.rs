@@ -46,7 +46,7 @@ mod tests {
     use crate::catalogue::{broker, brokers};
 
     #[test]
-    fn other_names_lead_to_keys_of_the_configuration() {
+    fn aliases_map_to_existing_keys() {
         for setting in brokers() {
             let Some((key, _)) = setting.row.alias_of else {
                 continue;

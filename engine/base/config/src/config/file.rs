@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_read_or_named() {
+    fn encodings_are_decoded_or_reported() {
         let dir = tempfile::tempdir().unwrap();
         let read_as = |name: &str, bytes: &[u8]| {
             let path = dir.path().join(name);

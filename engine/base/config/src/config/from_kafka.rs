@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_requests_are_refused() {
+    fn unsupported_requests_are_rejected() {
         for (name, text, why) in [
             ("authorizer.class.name", "a.B", "Java plugins"),
             ("principal.builder.class", "a.B", "Java plugins"),

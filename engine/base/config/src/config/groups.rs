@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_those_of_the_coordinator() {
+    fn defaults_match_the_coordinator() {
         let config = Layers::default()
             .build()
             .expect("defaults are legal")
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn assignors_are_named_once() {
+    fn assignor_names_are_unique() {
         let parsed = Assignors::parse("range, uniform");
         assert_eq!(
             parsed,

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typing_errors_lead_to_the_key() {
+    fn a_typo_suggests_the_intended_key() {
         for (written, key) in [
             ("log.retention.mss", "log.retention.ms"),
             ("log.retnetion.ms", "log.retention.ms"),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn another_meaning_is_no_typing_error() {
+    fn an_unrelated_key_is_not_treated_as_a_typo() {
         for written in [
             "log.retention.hours",
             "log.retention.days",
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_of_neighbours_is_one_error() {
+    fn a_transposition_counts_as_one_edit() {
         assert_eq!(edit_distance(b"dri", b"dir"), 1);
         assert_eq!(edit_distance(b"bites", b"bytes"), 1);
         assert_eq!(edit_distance(b"", b"ab"), 2);

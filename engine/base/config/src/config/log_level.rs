@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_have_the_names_that_people_know() {
+    fn standard_level_names_are_accepted() {
         for (text, meant) in [
             ("info", "info"),
             ("INFO", "info"),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_are_refused_instead_of_silencing_the_log() {
+    fn unknown_levels_are_rejected() {
         for text in [
             "",
             ",",
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_have_the_level_of_the_nearest_that_has_one() {
+    fn modules_inherit_the_level_of_their_nearest_ancestor() {
         let log =
             LogLevel::parse("warn,millrace_engine=debug,millrace_net,quinn[x]=trace").unwrap();
         let level_of = |log: &LogLevel| {

@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_are_refused_without_their_secrets() {
+    fn invalid_settings_are_rejected_without_their_secrets() {
         for (settings, why) in [
             ("url=s3://b", "set remote.storage.credentials"),
             ("url=s3://key:SESAME@b", "without a login"),

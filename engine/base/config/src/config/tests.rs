@@ -20,13 +20,13 @@ fn variables<'a>(pairs: &[(&'a str, &'a str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn every_default_is_legal_and_the_topic_defaults_are_the_models() {
+fn defaults_are_valid_and_match_the_topic_defaults() {
     let config = Layers::default().build().unwrap().config;
     assert_eq!(config.topic_defaults(), TopicSettings::default());
 }
 
 #[test]
-fn a_path_is_one_that_a_shell_would_have_made() {
+fn paths_expand_the_tilde_and_reject_variables() {
     let path = |text: &str| Layers::default().flag("data.dir", text).unwrap().build();
     let home = std::env::home_dir().unwrap();
     assert_eq!(path("~/data").unwrap().config.data_dir, home.join("data"));
@@ -43,7 +43,7 @@ fn an_export_interval_of_zero_is_rejected() {
 }
 
 #[test]
-fn no_limit_is_named_where_there_can_be_none() {
+fn errors_mention_the_unlimited_value() {
     let config = Layers::default().flag("log.retention.ms", "forever");
     let refused = config.unwrap().build().unwrap_err().to_string();
     assert!(refused.contains("-1 for no limit"), "{refused}");
@@ -79,7 +79,7 @@ fn every_topic_default_reaches_its_setting() {
 }
 
 #[test]
-fn a_ratio_is_a_number_of_the_file_and_lags_do_not_cross() {
+fn dirty_ratio_and_compaction_lags_are_validated() {
     let config = toml("log.cleaner.min.cleanable.ratio = 0.25").unwrap();
     let ratio = config.build().unwrap().config.topic_defaults();
     assert_eq!(ratio.min_cleanable_dirty_ratio.to_string(), "0.25");
@@ -128,7 +128,7 @@ fn the_printed_configuration_is_a_configuration_file() {
 }
 
 #[test]
-fn an_unknown_key_names_the_closest() {
+fn an_unknown_key_suggests_the_closest() {
     for (text, closest) in [
         ("log.retention.mss = 1", "did you mean `log.retention.ms`?"),
         ("num_partitions = 1", "did you mean `num.partitions`?"),
@@ -147,7 +147,7 @@ fn an_unknown_key_names_the_closest() {
 }
 
 #[test]
-fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
+fn unknown_variables_are_reported_except_tool_variables() {
     let layers = Layers::default().environment(variables(&[
         ("MILLRACE_PORT", "tcp://10.0.0.1:9644"),
         ("MILLRACE_BROKER", "localhost:9644"),
@@ -170,7 +170,7 @@ fn unknown_variables_are_reported_and_those_of_the_tools_are_not() {
 }
 
 #[test]
-fn an_illegal_value_names_key_text_source_and_what_is_legal() {
+fn an_invalid_value_reports_key_source_and_valid_values() {
     let error = toml("log.segment.bytes = \"many\"")
         .unwrap()
         .build()
@@ -220,7 +220,7 @@ fn no_key_is_a_prefix_of_another_or_shares_its_flag_or_variable() {
 }
 
 #[test]
-fn a_missing_or_huge_file_is_refused() {
+fn a_missing_or_huge_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let missing = Layers::default().file(&dir.path().join("none.toml"));
     assert!(matches!(missing, Err(ConfigError::Read { .. })));
@@ -236,7 +236,7 @@ fn a_missing_or_huge_file_is_refused() {
 }
 
 #[test]
-fn a_value_is_spelled_the_same_in_each_place() {
+fn value_syntax_is_the_same_in_all_sources() {
     let spelled = [
         ("log.segment.bytes", "1GB", "1073741824"),
         ("shard.memory.bytes", " 512 m ", "536870912"),
@@ -334,7 +334,7 @@ fn aliases_follow_kafka_precedence_and_the_last_source_wins() {
 }
 
 #[test]
-fn no_hint_proposes_another_meaning_and_errors_have_the_name_that_was_written() {
+fn hints_are_relevant_and_errors_use_the_given_name() {
     let error = toml("log.retention.days = 7")
         .unwrap()
         .build()
@@ -366,7 +366,7 @@ fn no_hint_proposes_another_meaning_and_errors_have_the_name_that_was_written() 
 }
 
 #[test]
-fn an_empty_file_is_remarked() {
+fn an_empty_file_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("millrace.toml");
     for (text, remarks) in [("", 1), ("\n \n", 1), ("# nothing yet\n", 0)] {

@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_numbers_are_refused() {
+    fn invalid_numbers_are_rejected() {
         for text in ["", "MiB", "-5", "+5", "1.3MiB", "99999999999999999999"] {
             assert!(ByteSize::parse(text).is_err(), "{text}");
         }
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_may_be_for_ever_and_minutes_take_other_units() {
+    fn ages_may_be_unlimited_and_minutes_accept_other_units() {
         for text in ["9223372036854775807", "604800000", "100"] {
             assert_eq!(Age::parse(text).unwrap().text(), text);
         }
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_taken_in_capitals_too() {
+    fn keywords_are_case_insensitive() {
         assert_eq!(bool::parse("True"), Ok(true));
         assert_eq!(bool::parse("off"), Ok(false));
         assert_eq!(LogFormat::parse("JSON"), Ok(LogFormat::Json));
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn all_cores_stay_within_what_a_connection_id_can_name() {
+    fn the_core_count_fits_a_connection_id() {
         assert_eq!(Cores::parse("all").unwrap().shards(2).get(), 2);
         assert_eq!(Cores::All.shards(1000).get(), 255);
         assert_eq!(Cores::All.shards(0).get(), 1);

@@ -5,7 +5,7 @@ use super::*;
 const NODE: BrokerId = BrokerId(7);
 
 #[test]
-fn each_start_has_a_new_epoch_and_knows_how_the_last_run_ended() {
+fn each_start_has_a_new_epoch_and_detects_an_unclean_shutdown() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("made/when/missing");
     let first = DataDir::open(&path, NODE).unwrap();
@@ -64,7 +64,7 @@ fn a_clean_shutdown_reports_its_epoch_once() {
 }
 
 #[test]
-fn a_directory_of_another_cluster_is_refused() {
+fn a_directory_of_another_cluster_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let ours = ClusterId([1; 16]);
     let first = DataDir::open_in(dir.path(), NODE, Some(ours)).unwrap();
@@ -99,7 +99,7 @@ fn a_directory_in_use_names_the_process() {
 }
 
 #[test]
-fn foreign_files_are_left_alone() {
+fn foreign_files_are_not_modified() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "").unwrap();
     let refused = DataDir::open(dir.path(), NODE).unwrap_err();
@@ -107,7 +107,7 @@ fn foreign_files_are_left_alone() {
 }
 
 #[test]
-fn a_damaged_foreign_or_later_meta_file_is_refused() {
+fn a_damaged_foreign_or_later_meta_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open(dir.path(), NODE).unwrap());
     let path = dir.path().join(META);

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_promises_no_disk_is_ignored() {
+    fn an_entry_without_a_disk_is_ignored() {
         for (rest, expected) in [
             ("swap sw 0 0", false),
             ("ignore defaults", false),

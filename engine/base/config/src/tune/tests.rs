@@ -109,7 +109,7 @@ fn named<'a>(findings: &'a Findings, name: &str) -> &'a Check {
 }
 
 #[test]
-fn a_good_host_lacks_nothing() {
+fn a_tuned_host_has_no_findings() {
     let findings = Made::with(&[]).findings(DATA);
     let others: Vec<_> = findings
         .checks
@@ -281,7 +281,7 @@ fn values_that_the_host_does_not_expose_are_unknown() {
 }
 
 #[test]
-fn the_json_has_what_the_text_has() {
+fn json_and_text_reports_match() {
     let findings = Made::with(&[("proc/sys/net/core/rmem_max", Some("212992"))]).findings(DATA);
     let json: serde_json::Value = serde_json::from_str(&findings.json()).unwrap();
     assert_eq!(json["fit"], false);
@@ -296,7 +296,7 @@ fn the_json_has_what_the_text_has() {
 }
 
 #[test]
-fn this_host_can_be_looked_at() {
+fn the_local_host_can_be_inspected() {
     let config = Layers::default().build().unwrap().config;
     let findings = Findings::of(&Host::this(), &config);
     assert_ne!(named(&findings, "cores").state, State::Unknown);

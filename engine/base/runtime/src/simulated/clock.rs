@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_shows_a_time_from_its_first_moment_on() {
+    fn a_clock_reaches_a_time_at_the_computed_instant() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..10_000 {
             let clock = Clock::draw(Instant::now(), &mut random);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_was_set_goes_on_from_there() {
+    fn a_wall_clock_continues_from_the_time_it_was_set_to() {
         let clock = Clock::draw(Instant::now(), &mut fastrand::Rng::with_seed(1));
         let second = Duration::from_secs(1);
         let (set, later) = (Moment(0).after(second), Moment(0).after(3 * second));

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn all_others_run_in_a_round_however_long_it_takes_to_set_a_timer() {
+    fn slow_timer_setup_does_not_starve_other_tasks() {
         let executor = executor();
         let ran = Rc::<Cell<u32>>::default();
         executor.run(async {

@@ -232,7 +232,7 @@ mod tests {
 
     /// The examples from Kafka's documentation (KIP-371).
     #[test]
-    fn the_first_rule_that_matches_the_whole_name_counts() {
+    fn the_first_rule_that_matches_the_whole_name_applies() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\n\
                      RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L,\n\
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L, DEFAULT";
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn other_look_ahead_is_refused_in_one_line_with_an_alternative() {
+    fn other_look_ahead_is_rejected_in_one_line_with_an_alternative() {
         let error = PrincipalMapping::parse("RULE:^CN=(.*?)(?=,).*$/$1/").unwrap_err();
         let error = error.to_string();
         assert!(
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn replacements_are_javas() {
+    fn replacements_follow_java_syntax() {
         for (replacement, name) in [
             ("$1-$2", "a-b"),
             ("$3$1", "$3a"),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_rule_is_refused_with_a_reason() {
+    fn an_invalid_rule_is_rejected_with_a_reason() {
         for malformed in [
             "RULE:a",
             "RULE:a/b",

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_names_are_refused() {
+    fn broken_names_are_rejected() {
         let whole = name(&[attribute(KEYWORDS[0].0, 0x0c, b"alice")]);
         for len in 1..whole.len() {
             assert_eq!(distinguished_name(&whole[..len]), Err(NameError::Malformed));

@@ -242,7 +242,7 @@ mod tests {
 
     /// With `controller_mutation_rate=1` (KIP-599).
     #[test]
-    fn fifty_topics_are_made_in_the_end_one_by_one() {
+    fn the_mutation_quota_paces_topic_creation() {
         let mut account = Account::new(0, Quota::ControllerMutations, 1.0);
         let (mut now, mut refused) = (0, 0);
         for _ in 0..50 {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debt_is_paid_by_the_quota_that_there_is_by_then() {
+    fn debt_is_repaid_at_the_current_quota() {
         let mut account = Account::new(0, Quota::ConsumerBytes, 100.0);
         assert!(account.is_full(0));
         account.spend(0, 1_100.0);

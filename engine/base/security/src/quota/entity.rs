@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_are_above_zero_and_whole_where_bytes_are_counted() {
+    fn quotas_are_positive_and_byte_rates_are_integers() {
         let alter = |kind: &str, key: &str, value: f64| {
             let entry = AlterQuotaEntry {
                 entity: entity(&[(kind, None)]),

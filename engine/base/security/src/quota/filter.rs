@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_means_nothing_is_refused() {
+    fn an_invalid_filter_is_rejected() {
         for unclear in [
             &[("group", ANY, None)][..],
             &[("user", EXACT, None)],

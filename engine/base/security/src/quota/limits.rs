@@ -197,7 +197,7 @@ mod tests {
 
     /// Sets the levels from the least to the most specific; each overrides the previous ones.
     #[test]
-    fn the_first_of_eight_that_exists_counts() {
+    fn quota_precedence_has_eight_levels() {
         let named = |name: &str| EntityName::Named(name.to_owned());
         let both = |user, client| QuotaEntity::UserClient { user, client };
         let default = || EntityName::Default;
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_have_their_own_quota_or_that_of_all() {
+    fn an_address_quota_overrides_the_default() {
         let mut cluster = founded();
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let one = QuotaEntity::Ip(EntityName::Named("10.0.0.1".to_owned()));

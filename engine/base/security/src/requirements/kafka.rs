@@ -188,7 +188,7 @@ mod tests {
 
     /// Checks that every required permission is one that a rule can grant.
     #[test]
-    fn every_api_has_rights_that_rules_can_give() {
+    fn acls_can_grant_the_permissions_of_every_api() {
         for api in ApiKey::ALL {
             let Requirement::Needs(needs) = needs_of(*api) else {
                 continue;
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_the_codes_of_what_is_refused() {
+    fn denials_have_the_error_code_of_their_resource() {
         for api in ApiKey::ALL {
             let Requirement::Needs(needs) = needs_of(*api) else {
                 continue;

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_have_their_addresses_however_they_are_written() {
+    fn host_addresses_are_normalized() {
         for (host, inside, outside) in [
             ("10.1.2.3", "10.1.2.3", "10.1.2.4"),
             ("10.1.2.3", "::ffff:10.1.2.3", "::10.1.2.3"),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_can_never_match_are_refused() {
+    fn hosts_that_can_never_match_are_rejected() {
         for none in [
             "",
             "localhost",

@@ -118,7 +118,7 @@ mod tests {
 
     /// Kafka once skipped single-letter prefixes (apache/kafka#12695).
     #[test]
-    fn every_prefix_counts_in_every_order() {
+    fn every_prefix_matches_in_any_insertion_order() {
         let mut all = ["foobar", "fooa", "f", "foo", "fop", "g"];
         for turn in 0..all.len() {
             all.rotate_left(1);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_the_wildcard_count_once() {
+    fn literal_names_and_the_wildcard_match_once() {
         let mut gathered = PatternsBuilder::<u8>::default();
         *gathered.of(PatternType::Literal, "a") = 1;
         *gathered.of(PatternType::Literal, "*") = 2;

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_rules_are_refused_individually() {
+    fn invalid_rules_are_rejected_individually() {
         let acl = created_acl(&creation()).unwrap();
         assert_eq!(acl.operation, Operation::Read);
         let refused = |change: fn(&mut AclCreation)| {

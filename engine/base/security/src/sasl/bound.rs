@@ -118,7 +118,7 @@ mod tests {
     use crate::Secret;
 
     #[test]
-    fn a_login_of_another_connection_is_refused() {
+    fn a_login_of_another_connection_is_rejected() {
         let (users, decoy) = (Cluster::default(), Decoy::new(&Secret::default()));
         let begin = |message: &str, key| {
             BoundLogin::begin(message.as_bytes(), key, &users, &decoy, [0; NONCE_LEN])

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_lead_to_mechanisms_and_back() {
+    fn mechanism_names_round_trip() {
         for mechanism in Mechanism::ALL {
             assert_eq!(Mechanism::from_name(mechanism.name()), Some(mechanism));
         }

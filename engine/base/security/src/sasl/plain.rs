@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_different_authorization_id_is_refused() {
+    fn a_different_authorization_id_is_rejected() {
         let parse = |message: &str| PlainMessage::parse(message.as_bytes());
         let good = PlainMessage {
             user: "alice".to_owned(),

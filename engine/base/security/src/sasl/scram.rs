@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_rfc_7677_holds() {
+    fn the_rfc_7677_example_passes() {
         for stated in [SHA_256, SHA_512] {
             let answer = awaits(&stated, true)
                 .finish(stated.last.as_bytes())
@@ -279,7 +279,7 @@ mod tests {
 
     /// RFC 5802, section 5, computed by the same steps with ring's SHA-1, which nothing else uses.
     #[test]
-    fn the_example_of_rfc_5802_holds() {
+    fn the_rfc_5802_example_passes() {
         let sha1 = |key: &[u8], message: &[u8]| {
             let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key);
             hmac::sign(&key, message).as_ref().to_vec()
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_the_last_message_counts() {
+    fn every_field_of_the_final_message_is_verified() {
         let awaits = awaits(&SHA_256, true);
         let finish = |from: &str, to: &str| {
             let message = SHA_256.last.replace(from, to);

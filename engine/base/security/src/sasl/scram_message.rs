@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn first_messages_are_taken_apart() {
+    fn first_messages_are_parsed() {
         let parse = |message: &'static str| ClientFirst::parse(message.as_bytes());
         let first = parse("n,a=admin,n=ali=2Cce,r=abc,x=1").unwrap();
         assert_eq!(first.header, "n,a=admin,");
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn last_messages_are_taken_apart() {
+    fn final_messages_are_parsed() {
         let parse = |message: &'static str| ClientFinal::parse(message.as_bytes());
         let last = parse("c=biws,r=abc,x=1,p=AAAA").unwrap();
         assert_eq!(last.without_proof, "c=biws,r=abc,x=1");

@@ -82,7 +82,7 @@ mod tests {
     };
 
     #[test]
-    fn failures_are_followed_by_longer_pauses_and_success_by_the_longest() {
+    fn failures_back_off_and_success_uses_the_refresh_interval() {
         let mut refresh = KeyRefresh::new(5, INTERVALS);
         let mut tries = vec![refresh.due_ms()];
         for _ in 0..6 {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_key_is_looked_for_once_a_minute() {
+    fn a_missing_key_is_fetched_at_most_once_a_minute() {
         let mut refresh = KeyRefresh::new(0, INTERVALS);
         refresh.key_is_missing();
         assert_eq!(refresh.due_ms(), 0);

@@ -125,7 +125,7 @@ fn pausing<T>(rig: &Rig, what: &str, send: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn large_requests_pause_and_are_answered_in_full() {
+fn large_requests_yield_and_get_complete_responses() {
     let (rig, mut kafka) = filled();
     for (version, request) in large_requests() {
         let name = request.api().name();

@@ -241,7 +241,7 @@ async fn assert_refused(client: &Client, case: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_native_port_is_no_way_around_a_listener() {
+async fn the_native_port_does_not_bypass_listener_security() {
     let closed = |case: &ListenerCase| {
         case.protocol != ListenerProtocol::Adaptive
             && case.anonymous_outcome(case.uses_tls) == Outcome::Disconnected

@@ -198,7 +198,7 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_route_takes_a_proxy_or_a_foreign_host_for_a_local_client() {
+async fn no_route_treats_a_proxy_or_remote_host_as_local() {
     let site = Site::start(|keys, config| {
         config.bootstrap_user.0 = Some(keys.path("admin"));
         config.http_hosts.0 = vec!["console.example.com".to_owned()];

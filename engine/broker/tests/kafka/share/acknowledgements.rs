@@ -89,7 +89,7 @@ fn a_renewal_needs_the_flag_and_the_group_setting() {
 }
 
 #[test]
-fn unknown_and_reset_state_is_refused() {
+fn unknown_and_reset_state_is_rejected() {
     let rig = start(1, 1);
     let accept: &[Batch<'_>] = &[(0, 0, &[ACCEPT])];
     let mut non_member = ShareConsumer::on(connect(&rig), "uninitialized", "a", "t", &[0]);

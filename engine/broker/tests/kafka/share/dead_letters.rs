@@ -57,7 +57,7 @@ fn reject(rig: &Rig, values: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letters_and_redriven_records_respect_the_record_limit() {
+async fn dead_letters_and_redriven_records_respect_the_record_limit() {
     let (rig, client) = start_queue(&[]).await;
     reject(&rig, &["job"; 5]);
     assert_eq!(client.redrive("g", false).await.unwrap().sent, 5);
@@ -97,7 +97,7 @@ async fn a_redrive_does_not_confuse_the_records_of_a_recreated_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_letter_on_another_broker_does_not_hide_later_ones() {
+async fn a_large_dead_letter_on_another_broker_does_not_hide_later_ones() {
     let rigs = start_three(|config| config.offsets_topic_num_partitions = 1.try_into().unwrap());
     let client = rigs[0].client().await;
     let settings = [ACCEPTS_LETTERS, ("max.message.bytes", "4000000")];
@@ -129,7 +129,7 @@ async fn a_large_letter_on_another_broker_does_not_hide_later_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_largest_delayed_record_is_sent_back() {
+async fn the_largest_delayed_record_is_redriven() {
     let (rig, client) = start_queue(&[
         ("max.message.bytes", "1000"),
         ("compression.type", "uncompressed"),

@@ -76,7 +76,7 @@ fn a_redelivery_ends_the_wait_and_is_sent_separately() {
 }
 
 #[test]
-fn a_disconnect_during_the_wait_costs_no_delivery() {
+fn a_disconnect_during_the_wait_does_not_count_as_a_delivery() {
     let rig = start_with_long_locks(1);
     drop(waiting(&rig, |_| {}));
     assert_eq!(ShareConsumer::new(&rig, "b", &[0]).take(1), [(0, 1)]);

@@ -69,7 +69,7 @@ fn a_restore_fences_the_running_cluster_and_groups_continue() {
 }
 
 #[test]
-fn the_store_of_another_cluster_is_refused_and_unchanged() {
+fn the_store_of_another_cluster_is_rejected_and_unchanged() {
     let store = abandoned_store();
     let before = objects(&store, "");
     let other = store.broker();

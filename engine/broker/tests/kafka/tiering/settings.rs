@@ -15,7 +15,7 @@ fn assert_refused(outcome: Outcome, words: &str) {
 }
 
 #[test]
-fn a_broker_without_its_own_store_refuses_tiering() {
+fn a_broker_without_its_own_store_rejects_tiering() {
     let store = Store::new();
     let rig = store.reader("other");
     let kafka = &mut connect(&rig);
@@ -33,7 +33,7 @@ fn a_broker_without_its_own_store_refuses_tiering() {
 }
 
 #[test]
-fn conflicting_limits_are_refused_only_with_tiering() {
+fn conflicting_limits_are_rejected_only_with_tiering() {
     let store = Store::new();
     let rig = store.broker();
     let kafka = &mut connect(&rig);

@@ -27,7 +27,7 @@ fn delete(kafka: &mut Kafka, topic: &str) {
 }
 
 #[test]
-fn a_topic_that_is_deleted_in_a_transaction_does_not_keep_it_from_ending() {
+fn topic_deletion_does_not_block_transaction_completion() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     for flow in Flow::ALL {
@@ -90,7 +90,7 @@ fn set_level(kafka: &mut Kafka, max_version_level: i16) {
 }
 
 #[test]
-fn the_level_goes_up_and_down_under_producers_of_both_flows() {
+fn the_transaction_version_changes_under_tv1_and_tv2_producers() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

@@ -18,7 +18,7 @@ use crate::rig::Rig;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_repeated_end_is_answered_as_the_first_was() {
+fn a_retried_end_txn_gets_the_same_response() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -87,7 +87,7 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
 }
 
 #[test]
-fn a_restart_leaves_open_transactions_open_and_ends_those_that_were_ending() {
+fn a_restart_keeps_open_transactions_and_completes_prepared_ones() {
     let mut rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -119,7 +119,7 @@ fn a_restart_leaves_open_transactions_open_and_ends_those_that_were_ending() {
 }
 
 #[test]
-fn a_producer_that_lost_the_answer_is_given_the_same_epoch_again() {
+fn a_retry_after_a_lost_response_gets_the_same_epoch() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let first = init(&mut kafka, "id", (-1, -1), 60_000);
@@ -132,7 +132,7 @@ fn a_producer_that_lost_the_answer_is_given_the_same_epoch_again() {
 }
 
 #[test]
-fn administrators_see_transactions_and_can_end_one_in_a_partition() {
+fn administrators_can_list_and_abort_transactions() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

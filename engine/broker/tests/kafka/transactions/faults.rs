@@ -9,7 +9,7 @@ use crate::client::{Kafka, only, produce_request};
 use crate::rig::Rig;
 
 #[test]
-fn a_partition_that_was_not_added_takes_no_records() {
+fn a_partition_outside_the_transaction_rejects_records() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
@@ -51,7 +51,7 @@ fn a_request_names_the_transaction_of_its_batches() {
 }
 
 #[test]
-fn batches_behind_the_first_of_a_transaction_keep_their_order() {
+fn pipelined_transactional_batches_keep_their_order() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");

@@ -38,7 +38,7 @@ async fn committed(client: &Client, topic: &str, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_is_seen_whole_or_not_at_all() {
+async fn a_transaction_is_visible_atomically() {
     let (_rig, client) = start(&[("one", 3), ("two", 1)]).await;
     let mut producer = producer(&client, "id").await;
     for (round, commits) in [true, false, true, true, false, true]
@@ -125,7 +125,7 @@ async fn read_uncommitted_sees_open_and_aborted_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_whose_id_was_taken_must_reinitialize() {
+async fn a_fenced_producer_must_reinitialize() {
     let (_rig, client) = start(&[("t", 1)]).await;
     let mut first = producer(&client, "id").await;
     let mut transaction = first.begin().await.unwrap();
@@ -184,7 +184,7 @@ async fn member(client: &Client, commit: CommitMode) -> GroupConsumer {
 /// Consumes, produces and commits, aborting every third transaction. The member and the producer
 /// are repeatedly replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_record_that_is_read_is_answered_once() {
+async fn consume_transform_produce_is_exactly_once() {
     let (_rig, client) = start(&[("from", 2), ("to", 2)]).await;
     let records = client.producer(millrace_client::ProducerOptions::new("from"));
     let records = records.await.unwrap();
@@ -222,7 +222,7 @@ async fn each_record_that_is_read_is_answered_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_commits_by_itself_is_no_part_of_transactions() {
+async fn an_auto_commit_member_cannot_join_a_transaction() {
     let (_rig, client) = start(&[("from", 1)]).await;
     let mut member = member(&client, CommitMode::Every(Duration::from_secs(5))).await;
     let mut producer = producer(&client, "id").await;

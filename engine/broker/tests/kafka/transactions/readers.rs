@@ -9,7 +9,7 @@ use crate::client::{Kafka, batch, batches};
 use crate::rig::Rig;
 
 #[test]
-fn readers_of_committed_records_see_all_of_a_transaction_or_nothing() {
+fn read_committed_sees_transactions_atomically() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     for flow in Flow::ALL {
@@ -74,7 +74,7 @@ fn a_fetch_that_waits_is_woken_by_the_end_of_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn native_consumers_see_what_is_committed() {
+async fn native_consumers_see_committed_records() {
     let rig = Rig::start();
     let client = rig.client().await;
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());

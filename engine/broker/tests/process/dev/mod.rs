@@ -121,7 +121,7 @@ fn files_of_a_killed_broker_are_removed_at_the_next_start() {
 }
 
 #[test]
-fn a_signal_ends_it_too_and_with_keep_the_end_of_its_input_does_not() {
+fn a_signal_stops_dev_mode_and_keep_ignores_end_of_input() {
     let mut dev = Dev::start(&["--keep"]);
     dev.process.close_stdin();
     let (status, clock) = dev.call("GET", "/dev/clock", "");
@@ -166,7 +166,7 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
 }
 
 #[test]
-fn the_clock_takes_what_it_understands_and_exists_in_dev_only() {
+fn the_clock_endpoint_validates_input_and_is_dev_only() {
     let dev = Dev::start(&["--clock", "manual"]);
     let (_, before) = dev.call("GET", "/dev/clock", "");
     for wrong in [
@@ -195,7 +195,7 @@ fn the_clock_takes_what_it_understands_and_exists_in_dev_only() {
 }
 
 #[test]
-fn records_that_are_too_old_are_gone_when_the_clock_was_turned() {
+fn advancing_the_clock_triggers_retention() {
     for options in [
         &["--topic", "orders"][..],
         &["--topic", "orders", "--clock", "manual"],
@@ -218,7 +218,7 @@ fn records_that_are_too_old_are_gone_when_the_clock_was_turned() {
 }
 
 #[test]
-fn requests_fail_as_often_as_a_test_wants() {
+fn injected_faults_fail_the_requested_number_of_requests() {
     let dev = Dev::start(&["--topic", "orders", "--topic", "users"]);
     let fault = |request: &str, error: &str, count: u32| {
         json!({ "request": request, "topic": "orders", "error": error, "count": count }).to_string()
@@ -270,7 +270,7 @@ fn requests_fail_as_often_as_a_test_wants() {
 }
 
 #[test]
-fn a_silent_member_has_left_its_group_when_the_clock_was_turned() {
+fn advancing_the_clock_expires_group_sessions() {
     let dev = Dev::start(&["--topic", "orders"]);
     let mut silent = groups::Kafka::connect(dev.address("kafka"));
     let joined = silent.join("shop", "");

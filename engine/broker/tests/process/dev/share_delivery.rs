@@ -100,7 +100,7 @@ fn an_expired_lock_passes_to_a_waiting_consumer() {
 }
 
 #[test]
-fn a_record_that_kills_its_consumers_spares_its_neighbours() {
+fn a_poison_record_does_not_affect_adjacent_records() {
     const POISON: i64 = 123;
     let (dev, mut kafka) = start(&[], &[]);
     produce(&mut kafka, 0..500);
@@ -309,7 +309,7 @@ fn backoff_doubles_while_other_records_pass() {
 }
 
 #[test]
-fn dead_letters_wait_for_their_topic_and_copy_what_they_can() {
+fn dead_letters_wait_for_their_topic_and_copy_available_data() {
     let (dev, mut kafka) = start(&[], &[("share.delivery.count.limit", "2")]);
     configure_missing_dead_letter_topic(&mut kafka);
     kafka.produce("t", 0, batch(&["deleted", &"x".repeat(3000)]));

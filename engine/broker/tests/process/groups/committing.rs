@@ -20,7 +20,7 @@ fn partitions(kafka: &mut Kafka) {
 }
 
 #[test]
-fn commits_survive_a_clean_end_and_a_kill() {
+fn commits_survive_a_clean_shutdown_and_a_kill() {
     let mut rig = Rig::start_with(&[("num.partitions", "3")]);
     let mut kafka = rig.kafka();
     partitions(&mut kafka);
@@ -115,7 +115,7 @@ fn an_invalid_offset_is_stored_as_sent() {
 }
 
 #[test]
-fn a_topic_that_was_just_made_takes_commits() {
+fn a_new_topic_accepts_commits() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
     // Repeat quickly, because a coordinator learns of topic changes only at intervals.
@@ -158,7 +158,7 @@ fn a_new_topic_is_assigned_to_its_subscribers() {
 }
 
 #[test]
-fn unknown_partitions_are_refused_and_the_rest_is_committed() {
+fn unknown_partitions_are_rejected_and_the_rest_is_committed() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
     partitions(&mut kafka);
@@ -180,7 +180,7 @@ fn unknown_partitions_are_refused_and_the_rest_is_committed() {
 }
 
 #[test]
-fn deleted_offsets_are_gone_for_good() {
+fn offset_deletion_is_permanent() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
     partitions(&mut kafka);

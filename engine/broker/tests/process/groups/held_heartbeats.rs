@@ -110,7 +110,7 @@ fn a_removed_member_is_notified() {
 }
 
 #[test]
-fn nothing_waits_behind_a_heartbeat() {
+fn a_held_heartbeat_does_not_block_later_requests() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     rig.kafka().make_topic("t");
     // Use members on both shards, so that some are not on the group's shard.
@@ -138,14 +138,14 @@ fn nothing_waits_behind_a_heartbeat() {
 }
 
 #[test]
-fn a_heartbeat_waits_for_no_longer_than_it_may() {
+fn the_heartbeat_hold_time_is_bounded() {
     let rig = Rig::start_with(&[("group.heartbeat.hold.max.ms", "200"), NO_DELAY]);
     let mut member = Member::first(&rig, "apache-kafka-java");
     assert_eq!(member.kafka.heartbeat("g", &member.joined), ErrorCode::None);
 }
 
 #[test]
-fn other_clients_are_answered_at_once() {
+fn heartbeats_of_other_clients_are_not_held() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     for software in ["kafkajs", "librdkafka", "apache-kafka-java2"] {
         let mut member = Member::first(&rig, software);
@@ -160,7 +160,7 @@ fn other_clients_are_answered_at_once() {
 }
 
 #[test]
-fn a_client_that_hung_up_on_a_heartbeat_is_answered_at_once() {
+fn heartbeats_are_not_held_after_a_client_disconnect() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
     // Members on both shards.
     for _ in 0..4 {

@@ -9,7 +9,7 @@ use millrace_net::tls::ServerIdentity;
 use super::rig::Rig;
 
 #[test]
-fn it_is_made_on_first_use_and_shown_as_internal() {
+fn the_offsets_topic_is_created_on_first_use_and_is_internal() {
     let rig = Rig::start_with(&[("offsets.topic.num.partitions", "5")]);
     let mut kafka = rig.kafka();
     let mut internal = || {
@@ -36,7 +36,7 @@ fn it_is_made_on_first_use_and_shown_as_internal() {
 
 /// Uses the native protocol, whose requests reach the same registry as Kafka requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_neither_make_nor_change_nor_write_nor_remove_it() {
+async fn clients_cannot_modify_the_offsets_topic() {
     let rig = Rig::start();
     let identity = ServerIdentity::in_data_dir(&rig.data_dir()).unwrap();
     let trust = Trust::Fingerprint(identity.fingerprint().0);

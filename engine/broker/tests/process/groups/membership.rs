@@ -92,7 +92,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "500");
 
 #[test]
-fn three_members_agree_and_the_rest_goes_on_when_one_leaves() {
+fn three_members_rebalance_when_one_leaves() {
     let rig = Rig::start_with(&[DELAY]);
     let mut members = members(rig.kafka_address(), 3);
     assert_eq!(
@@ -121,7 +121,7 @@ fn three_members_agree_and_the_rest_goes_on_when_one_leaves() {
 }
 
 #[test]
-fn a_silent_member_is_let_go() {
+fn a_member_is_removed_after_its_session_timeout() {
     let rig = Rig::start_with(&[DELAY, ("group.min.session.timeout.ms", "300")]);
     let mut silent = rig.kafka();
     let mut request = join("g", "");
@@ -172,7 +172,7 @@ fn members_that_died_with_the_broker_expire_without_a_request() {
 }
 
 #[test]
-fn a_generation_goes_on_over_a_restart() {
+fn a_generation_survives_a_restart() {
     let mut rig = Rig::start_with(&[DELAY]);
     let mut member = members(rig.kafka_address(), 1).remove(0);
     rig.kill();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::rig::Rig;
 
 #[test]
-fn lag_is_the_way_from_what_is_committed_to_the_end() {
+fn lag_is_end_offset_minus_committed_offset() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
     kafka.make_topic("t");

@@ -28,7 +28,7 @@ async fn describe(rig: &Rig) -> Vec<QueuePartition> {
 }
 
 #[test]
-fn confirmed_verdicts_survive_checkpoints_and_a_kill() {
+fn confirmed_acknowledgements_survive_checkpoints_and_a_kill() {
     // A long group ID makes the log grow quickly.
     let (mut rig, busy) = (Rig::start(), "b".repeat(240));
     let (mut kafka, mut a) = connect(&rig, "g");

@@ -156,7 +156,7 @@ fn pending_offsets_outlive_a_checkpoint_and_a_kill() {
 }
 
 #[test]
-fn the_offset_before_counts_when_the_transaction_takes_too_long() {
+fn a_transaction_timeout_keeps_the_previous_offset() {
     let (_rig, mut kafka, producer) = start(1_000);
     assert_eq!(producer.stage(&mut kafka, 9), ErrorCode::None);
     wait_for_stable(&mut kafka, 5);
@@ -166,7 +166,7 @@ fn the_offset_before_counts_when_the_transaction_takes_too_long() {
 }
 
 #[test]
-fn a_marker_that_the_disk_refuses_is_written_when_it_takes_it() {
+fn a_marker_is_retried_after_a_disk_error() {
     let (mut rig, mut kafka, producer) = start(600_000);
     // The group log exceeds the limit, but the transaction log does not.
     commit_much(&mut kafka, 0..3);

@@ -25,7 +25,7 @@ pub(crate) fn limit_files(pid: u32, bytes: u64) {
 }
 
 #[test]
-fn a_write_that_fails_is_no_commit_and_takes_nothing_back() {
+fn a_failed_write_keeps_the_previous_commit() {
     let mut rig = Rig::start_with(&[("offsets.topic.num.partitions", "1")]);
     let mut kafka = rig.kafka();
     kafka.make_topic("t");
@@ -54,7 +54,7 @@ fn a_write_that_fails_is_no_commit_and_takes_nothing_back() {
 }
 
 #[test]
-fn a_group_that_is_larger_than_a_batch_is_refused_and_the_others_go_on() {
+fn an_oversized_group_is_rejected_without_affecting_others() {
     let rig = Rig::start_with(&[
         ("offsets.topic.num.partitions", "1"),
         ("group.initial.rebalance.delay.ms", "0"),

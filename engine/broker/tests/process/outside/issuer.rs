@@ -165,7 +165,7 @@ fn a_reload_drops_the_only_issuer_only_with_security_open() {
 }
 
 #[test]
-fn a_shutdown_does_not_wait_for_a_silent_issuer() {
+fn a_shutdown_does_not_wait_for_an_unresponsive_issuer() {
     let directory = tempfile::tempdir().unwrap();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/keys", silent.local_addr().unwrap());
@@ -178,7 +178,7 @@ fn a_shutdown_does_not_wait_for_a_silent_issuer() {
 }
 
 #[test]
-fn incomplete_token_settings_refuse_the_start() {
+fn incomplete_token_settings_prevent_startup() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = launcher(1, directory.path(), &properties("keys.json", "")).spawn();
     assert_eq!(broker.wait().code(), Some(2));

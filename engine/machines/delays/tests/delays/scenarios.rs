@@ -21,7 +21,7 @@ fn world() -> World {
 }
 
 #[test]
-fn a_burst_is_delivered_once_whether_uncommitted_batches_are_kept_or_cut() {
+fn a_burst_is_delivered_once_with_or_without_truncation() {
     let mut world = world();
     (0..10_000).for_each(|_| world.produce(Some(1)));
     assert_eq!(world.settle(), Ok(10_000));

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_up_first_then_is_given() {
+    fn revocation_precedes_assignment() {
         let joined = run(&Current::default(), 1, &[0, 1, 2], Some(&[]), &[]);
         assert_eq!((joined.epoch, joined.assigned.len()), (1, 3));
         let revoking = run(&joined, 2, &[0, 3], Some(&[0, 1, 2]), &[]);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_what_is_free_and_waits_for_the_rest() {
+    fn free_partitions_are_assigned_before_unreleased_ones() {
         let waits = run(&Current::default(), 1, &[0, 1], Some(&[]), &[1]);
         assert_eq!(waits.state, MemberState::UnreleasedPartitions);
         assert_eq!((waits.epoch, &waits.assigned), (1, &set(&[0])));

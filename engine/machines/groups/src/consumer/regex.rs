@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_or_oversized_expressions_are_refused() {
+    fn invalid_or_oversized_expressions_are_rejected() {
         let deep = format!("{}a{}", "(".repeat(60), ")".repeat(60));
         let long = "a".repeat(MAX_REGEX_LEN + 1);
         for bad in [

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_is_replaced_cleared_and_forgotten() {
+    fn a_deadline_is_replaced_cleared_and_removed() {
         let mut timers = Timers::default();
         timers.set("a", TimerKind::Session, Timestamp(10));
         timers.set("a", TimerKind::Session, Timestamp(20));

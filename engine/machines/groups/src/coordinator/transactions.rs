@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_never_ends_keeps_nothing_of_groups_that_are_gone() {
+    fn an_open_transaction_retains_no_state_of_deleted_groups() {
         let mut coordinator = loaded();
         for group in 0..10 {
             let group = group.to_string();

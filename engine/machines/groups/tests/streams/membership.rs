@@ -23,7 +23,7 @@ fn own(request: &mut StreamsHeartbeat, subtopology: &str, partition: u32) {
 }
 
 #[test]
-fn invalid_heartbeats_are_refused() {
+fn invalid_heartbeats_are_rejected() {
     let (mut rig, mut a) = (Rig::stateful(2), thread("a"));
     rig.settings.streams.max_size = 1;
     rig.reload();

@@ -43,7 +43,7 @@ fn the_bytes_are_stable() {
 }
 
 #[test]
-fn a_damaged_record_is_refused_or_survives_a_round_trip() {
+fn a_damaged_record_is_rejected_or_survives_a_round_trip() {
     let mut random = fastrand::Rng::with_seed(1);
     for Record { key, value } in records() {
         let value = value.unwrap();

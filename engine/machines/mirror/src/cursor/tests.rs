@@ -50,7 +50,7 @@ fn describe(plan: &Plan<'_>) -> String {
 }
 
 #[test]
-fn gaps_and_empty_batches_are_filled_and_a_cut_batch_waits() {
+fn gaps_and_empty_batches_are_filled_and_a_partial_batch_waits() {
     let empty = empty_batch(Offset(6)..Offset(9));
     let mut records = [batch(0, "a"), batch(4, "b"), empty, batch(9, "c")].concat();
     records.pop();
@@ -140,7 +140,7 @@ fn faults_stop_the_plan_where_they_are() {
 }
 
 #[test]
-fn a_damaged_base_offset_is_not_taken_for_a_gap() {
+fn a_damaged_base_offset_is_not_treated_as_a_gap() {
     let beyond_the_end = batch(66, "b");
     let out_of_order = [batch(6, "b"), batch(4, "c")].concat();
     for records in [beyond_the_end, out_of_order] {
@@ -172,7 +172,7 @@ fn a_missing_batch_is_a_difference_unless_the_topic_is_compacted() {
 }
 
 #[test]
-fn the_steps_for_any_bytes_continue_the_log() {
+fn arbitrary_input_yields_contiguous_steps() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..20_000 {
         let mut records =

@@ -193,7 +193,7 @@ fn at_the_range_limit_only_redeliveries_are_made() {
 }
 
 #[test]
-fn a_record_that_is_deleted_while_held_gets_its_letter_or_counts_as_expired() {
+fn a_deleted_acquired_record_is_dead_lettered_or_expired() {
     let mut it = Fixture::new(10);
     it.context.settings.has_dead_letters = true;
     it.fetch(10);

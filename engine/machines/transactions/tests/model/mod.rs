@@ -80,13 +80,13 @@ fn no_transaction_is_torn_or_left_open() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_run() {
     assert!(run(7).0.trace == run(7).0.trace);
 }
 
 /// Validates the checks by detecting each planted fault.
 #[test]
-fn planted_faults_are_noticed() {
+fn planted_faults_are_detected() {
     for fault in [
         Planted::AnswerBeforeWritten,
         Planted::RefusedMarkerIsDone,

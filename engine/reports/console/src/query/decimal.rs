@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn one_number_is_written_in_many_ways() {
+    fn equivalent_notations_are_equal() {
         for (one, other) in [
             ("100", "1e2"),
             ("1.50", "1.5"),

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_leads_to_its_value() {
+    fn a_path_selects_its_value() {
         let json = r#" {"a": [1, {"b\n": "x\"}y", "c": -1.5e3}, [2,3]], "d": {"e": null}, "\u00e9": "\ud83d\ude00"} "#;
         for (steps, value) in [
             ("a.0", Some("1")),

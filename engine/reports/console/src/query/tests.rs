@@ -100,7 +100,7 @@ fn a_query_is_described_in_words() {
 }
 
 #[test]
-fn a_fault_is_marked_at_its_letter() {
+fn a_syntax_error_reports_its_position() {
     for (query, at) in [
         ("\u{1f600} \"open", 3),
         ("a partition:x", 2),
@@ -123,7 +123,7 @@ fn a_fault_is_marked_at_its_letter() {
 }
 
 #[test]
-fn no_bytes_bring_it_down() {
+fn arbitrary_bytes_never_panic() {
     let words = [
         "key",
         "value",

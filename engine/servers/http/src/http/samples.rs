@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_is_compared_with_one_that_is_old_enough() {
+    fn a_sample_is_compared_with_a_sufficiently_old_one() {
         let (samples, started_at) = (Samples::default(), Instant::now());
         let second = Duration::from_secs(1);
         let window = 4 * second;

@@ -265,7 +265,7 @@ c_seconds_count{stage="ack"} 6
     }
 
     #[test]
-    fn each_kind_becomes_its_own() {
+    fn each_metric_type_maps_to_its_otlp_type() {
         let all = of_text(PAGE, "1", "2");
         assert_eq!(all.len(), 3);
         let (sum, gauge, histogram) = (&all[0]["sum"], &all[1]["gauge"], &all[2]["histogram"]);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stages_follow_each_other_within_the_whole() {
+    fn stage_spans_are_sequential_within_their_parent() {
         let batch = SlowEntry {
             at_ms: 1_000,
             topic: "orders".to_owned(),

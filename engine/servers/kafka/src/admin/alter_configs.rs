@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nulls_and_doubles_are_refused_before_all_else() {
+    fn nulls_and_duplicates_are_rejected_first() {
         assert_eq!(
             check_form(&[("a", SET, Some("1")), ("b", DELETE, None)]),
             Ok(())
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_added_to_and_taken_from() {
+    fn lists_support_append_and_subtract() {
         for (present, changed, adds, expected) in [
             ("delete", "compact", true, "delete,compact"),
             ("delete", "delete", true, "delete"),

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_feature_is_known_and_it_only_grows() {
+    fn unknown_features_and_downgrades_are_rejected() {
         let wanted = |feature: &str, max_version_level| {
             let update = FeatureUpdateKey {
                 feature: feature.to_owned(),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_finalized_before_the_cluster_is_founded() {
+    fn no_feature_is_finalized_before_cluster_bootstrap() {
         let response = with_features(&Cluster::default(), 4, ApiVersionsResponse::default());
         assert_eq!(response.finalized_features_epoch, -1);
         assert!(response.finalized_features.is_empty());

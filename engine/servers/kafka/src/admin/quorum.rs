@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_become_times_and_what_is_unknown_stays_so() {
+    fn known_ages_are_converted_to_timestamps() {
         let member = |silent_ms, is_caught_up| MemberReport {
             id: BrokerId(2),
             votes: true,

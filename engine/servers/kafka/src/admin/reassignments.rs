@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_under_way_does_not_count_towards_the_size() {
+    fn a_pending_reassignment_does_not_change_the_replication_factor() {
         let ids = |ids: &[u32]| -> Vec<BrokerId> { ids.iter().copied().map(BrokerId).collect() };
         let moving = Partition {
             replicas: ids(&[4, 2, 1]),

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_kept_up_to_a_length() {
+    fn long_names_are_truncated() {
         let long = "\u{e9}".repeat(10_000);
         let mut account = ConnectionStats::default();
         let request = ApiVersionsRequest {

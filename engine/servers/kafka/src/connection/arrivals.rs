@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_behind_a_fetch_does_not_end_its_wait() {
+    fn a_pipelined_fetch_does_not_complete_a_waiting_fetch() {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.note_fetch();
         let behind = arrivals.behind();

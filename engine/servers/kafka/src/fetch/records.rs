@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_cut_between_batches() {
+    fn records_are_truncated_at_batch_boundaries() {
         let chunks = [
             [batch(20), batch(30)].concat(),
             batch(40),

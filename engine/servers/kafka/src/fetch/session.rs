@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_updates_forgets_and_puts_last_whose_records_were_sent() {
+    fn a_session_adds_updates_removes_and_rotates_partitions() {
         let sessions = Sessions::default();
         let mut first = open(&sessions, &request(0, 0, &[(0, 5), (1, 5), (2, 5)])).unwrap();
         let all = [found(0, 9, "x"), found(1, 9, ""), found(2, 9, "")];
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_are_held_to_their_order_and_sessions_end() {
+    fn session_epochs_are_validated_and_sessions_close() {
         let sessions = Sessions::default();
         let fetch = |id, epoch| {
             open(&sessions, &request(id, epoch, &[(0, 0)])).map(|it| keep(&sessions, it))
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_go_round_past_those_with_a_meaning() {
+    fn the_session_epoch_wraps_to_one() {
         assert_eq!(next_epoch(1), 2);
         assert_eq!(next_epoch(i32::MAX), 1);
     }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rights_with_the_cluster_are_those_of_the_table() {
+    fn cluster_permissions_match_the_table() {
         assert_eq!(
             cluster_permission(ApiKey::CreateAcls),
             Some(Operation::Alter)

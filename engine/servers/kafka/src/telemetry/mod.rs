@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_go_when_there_is_too_much() {
+    fn the_oldest_entries_are_evicted_at_the_limit() {
         let telemetry = Telemetry::default();
         let client = |numbers| ClientEntry {
             metrics: vec![ClientMetric::default(); numbers],

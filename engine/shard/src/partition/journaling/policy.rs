@@ -492,7 +492,7 @@ mod tests {
     };
 
     #[test]
-    fn a_device_out_of_operations_gets_a_journal_and_loses_it_when_it_is_quiet() {
+    fn an_iops_limited_device_uses_the_journal_until_idle() {
         let mut world = World::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         assert!(world.policy.decisions().takes(1_100, 50_000));
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn so_does_a_group_with_a_small_part_of_the_load() {
+    fn a_group_with_a_small_share_of_the_iops_uses_the_journal() {
         let mut world = World::new(JournalUse::Auto);
         let part = Load {
             operations: VOLUME.operations / 64,
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn journals_keep_a_pace_where_operations_are_short() {
+    fn journals_are_paced_when_iops_are_limited() {
         let forced = World::new(JournalUse::On);
         assert_eq!(forced.policy.gap(2, 4096), Duration::ZERO);
         let mut world = World::new(JournalUse::Auto);
@@ -662,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_quiet_at_once() {
+    fn a_long_idle_period_disables_the_journal() {
         let mut world = World::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         world.now += Duration::from_secs(3_600);
@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_take_turns_and_faster_when_the_journal_fills() {
+    fn logs_flush_in_rotation_and_faster_when_the_journal_fills() {
         let world = World::new(JournalUse::On);
         let pause = |logs, filled| world.policy.pause(1, logs, filled).as_secs_f64();
         assert!((pause(1_000, 0.1) - 1.0 / 300.0).abs() < 1e-6);

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_wait_twice_as_long_at_most() {
+    fn catch_up_at_most_doubles_produce_latency() {
         let mut broker = Broker::new(1e9, true);
         broker.send(Duration::from_secs(10));
         let (rate, slowest) = broker.send(Duration::from_secs(30));
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_way_back_is_gone_at_once() {
+    fn a_small_backlog_is_not_throttled() {
         let mut broker = Broker::new(1e9, true);
         for _ in 0..3 {
             for _ in 0..AT_ONCE / RUN {
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_faster_than_what_it_follows() {
+    fn the_catch_up_rate_exceeds_the_produce_rate() {
         let mut catch_up_rate = CatchUpRate::new(NonZeroU32::MIN);
         catch_up_rate.usual = Some(1_000);
         let waits = Counts {

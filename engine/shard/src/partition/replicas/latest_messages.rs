@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_of_each_in_the_order_of_the_first() {
+    fn the_latest_message_per_key_keeps_its_original_position() {
         let latest_messages = LatestMessages::default();
         for number in 0..100 {
             latest_messages.put(log(2), number);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_one_takes_nothing() {
+    fn a_closed_queue_rejects_messages() {
         let latest_messages = LatestMessages::default();
         latest_messages.put(log(1), 1);
         latest_messages.close();

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_second_goes_what_may() {
+    fn throughput_matches_the_rate_limit() {
         let throttle = Throttle::new(NonZeroU64::new(1000), None);
         let start = Instant::now();
         let mut now = start;
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_decides_on_a_burst() {
+    fn the_lowest_limit_determines_the_burst() {
         assert!(Throttle::new(None, None).allows_burst(usize::MAX));
         let throttle = Throttle::new(NonZeroU64::new(5000), None);
         assert!(throttle.allows_burst(1000) && !throttle.allows_burst(1001));
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_holds_where_producers_bear_more() {
+    fn the_fixed_limit_caps_the_adaptive_rate() {
         let throttle = Throttle::new(NonZeroU64::new(1 << 20), Some(NonZeroU32::MIN));
         let start = Instant::now();
         let last = (0..100).fold(start, |now, _| take(&throttle, 1 << 20, now));
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn throttled_replicas_keep_to_the_rates_of_both_sides() {
+    fn leader_and_follower_throttles_both_apply() {
         let follower = BrokerId(2);
         let all = Throttled {
             by_leader: true,

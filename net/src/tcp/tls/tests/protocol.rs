@@ -252,7 +252,7 @@ fn padding_is_removed_and_ends_a_read_early() {
 }
 
 #[test]
-fn a_fragmented_key_update_is_answered_only_on_request() {
+fn a_fragmented_key_update_gets_a_reply_only_on_request() {
     for (len, request) in (1..=5).flat_map(|len| [(len, 0), (len, 1)]) {
         let mut pair = Pair::new(&TLS13, MIB);
         pair.respond(&random(0, 1));

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_one_cluster_are_no_problem() {
+    fn matching_copies_report_no_problem() {
         let away = MetadataCopy {
             broker: BrokerId(3),
             state: None,

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_member_is_shown_with_its_part_and_how_it_is() {
+    fn each_member_is_shown_with_role_and_status() {
         let member = |id, votes, matched, alive| MemberStanding {
             broker: BrokerId(id),
             votes,

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_runs_is_not_disturbed() {
+    fn a_running_broker_is_not_affected() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("logs").join(LOG);
         fs::create_dir_all(&log).unwrap();

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_loses_what_its_dry_run_reported() {
+    fn a_repair_matches_its_dry_run() {
         for (remedy, left) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
             let root = tempfile::tempdir().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread();

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_secrets_are_left_out() {
+    fn secrets_are_redacted() {
         let settings =
             "quic = \"x\" # default\ntls.key.password = \"hush\" # file\n# a token = b\n";
         let expected = "quic = \"x\" # default\ntls.key.password = (left out)\n# a token = b\n";

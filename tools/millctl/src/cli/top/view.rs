@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_of_a_second_and_shares_of_all_cores() {
+    fn rates_are_per_second_and_shares_cover_all_cores() {
         let view = View::new(&document(), &Document::default());
         let one = &view.shards[0];
         assert_eq!((one.in_megabytes, one.in_batches), (2.0, 20.0));
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_that_last_are_still_on_or_off_their_core() {
+    fn shard_ownership_includes_long_lived_streams() {
         let mut quiet = document();
         for shard in &mut quiet.shards {
             shard.counters.clear();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_terminal_has_everything_too() {
+    fn a_narrow_terminal_shows_all_values() {
         let view = View::new(&document(), &Document::default());
         let names = |text: &str| {
             let words = text.split_whitespace().map(str::to_owned);

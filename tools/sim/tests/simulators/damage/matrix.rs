@@ -145,7 +145,7 @@ fn run(number: usize, cell: Cell) {
 }
 
 #[test]
-fn damage_on_one_broker_costs_no_record() {
+fn damage_on_one_broker_loses_no_record() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse().unwrap());
     let (first, step) = match number("MILLRACE_DAMAGE_CELL") {
         Some(cell) => (cell, number("MILLRACE_DAMAGE_STEP").unwrap_or(usize::MAX)),

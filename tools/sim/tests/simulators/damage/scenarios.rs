@@ -212,7 +212,7 @@ fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
 }
 
 #[test]
-fn different_damage_on_all_replicas_costs_no_record() {
+fn different_damage_on_all_replicas_loses_no_record() {
     let in_segments = [0, 1, 2].map(|it| (Target::Segment(it), Damage::Missing));
     let in_frames = |target| [0, 40, 70].map(|it| (target, Damage::Flipped(it)));
     for damages in [

@@ -361,7 +361,7 @@ fn the_sources_throttle_time_is_obeyed() {
 }
 
 #[test]
-fn a_resync_needs_records_in_every_partition_that_has_some_here() {
+fn a_resync_needs_source_records_for_every_nonempty_partition() {
     let pair = Pair::start(34, &[], "");
     let source = Source::replace(&pair, 2, 0);
     source.borrow_mut().logs[1] = Log {

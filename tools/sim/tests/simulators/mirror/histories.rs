@@ -77,7 +77,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn faults_on_both_clusters_lose_and_repeat_nothing() {
+fn faults_on_both_clusters_cause_no_loss_or_duplicates() {
     let number = |name| {
         std::env::var(name)
             .ok()

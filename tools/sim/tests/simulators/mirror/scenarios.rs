@@ -58,7 +58,7 @@ fn a_mirror_topic_rejects_writes_until_it_is_promoted() {
 }
 
 #[test]
-fn a_producer_with_the_id_of_a_sources_producer_is_never_taken_for_it() {
+fn local_and_source_producers_with_the_same_id_are_distinct() {
     let pair = Pair::start(3, &[], "");
     let producer = Some(ProducerStamp {
         id: ProducerId(0),
@@ -228,7 +228,7 @@ fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader
 }
 
 #[test]
-fn a_source_that_truncates_is_diverged_and_costs_no_local_record() {
+fn source_truncation_is_reported_as_divergence_without_local_loss() {
     for regrown in [0, 30] {
         let pair = started(10, &[("unclean.leader.election.enable", "true")]);
         let Pair { source, target } = &pair;

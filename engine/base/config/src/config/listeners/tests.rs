@@ -424,7 +424,7 @@ fn tls_settings_of_a_listener_override_the_brokers() {
 }
 
 #[test]
-fn the_images_find_their_stores_and_passwords() {
+fn container_image_variables_locate_stores_and_passwords() {
     let dir = tempfile::tempdir().unwrap();
     let credentials = dir.path().join("creds");
     std::fs::write(&credentials, "secret\r\n").unwrap();
@@ -488,7 +488,7 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
 }
 
 #[test]
-fn a_command_for_the_voters_is_refused() {
+fn a_command_for_the_voters_is_rejected() {
     let why = refusal("", "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=cat /voters");
     assert!(why.contains("runs no commands"), "{why}");
 }
@@ -503,7 +503,7 @@ fn listeners_that_follow_from_the_advertised_ones_keep_an_explicit_host() {
 }
 
 #[test]
-fn token_settings_of_listeners_become_the_brokers() {
+fn listener_token_settings_apply_to_the_broker() {
     let prefix = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer";
     let file = format!(
         "listeners=SASL_SSL://:1,SASL_PLAINTEXT://:2\nsasl.enabled.mechanisms=OAUTHBEARER
@@ -515,7 +515,7 @@ fn token_settings_of_listeners_become_the_brokers() {
 }
 
 #[test]
-fn protection_that_would_not_be_given_refuses_the_start() {
+fn unsupported_security_settings_prevent_startup() {
     let two = "listeners=A://:1,B://:2\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\n";
     let users = format!("KAFKA_SASL_JAAS_CONFIG={PLAIN} user_a=b;");
     let provided =
@@ -764,7 +764,7 @@ fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
 }
 
 #[test]
-fn protective_variables_are_refused_in_a_file() {
+fn security_variables_are_rejected_in_a_file() {
     for line in [
         "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092",
         "KAFKA_CFG_ADVERTISED_LISTENERS: SSL://a:1",

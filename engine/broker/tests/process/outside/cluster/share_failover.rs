@@ -15,7 +15,7 @@ fn worker(node: &Node) -> Worker {
 }
 
 #[test]
-fn verdicts_backoff_and_pending_dead_letters_survive_a_failover() {
+fn acknowledgements_backoff_and_dead_letters_survive_a_failover() {
     let nodes = nodes();
     let start = |node: &Node| {
         start_from_properties(node, &voters(&nodes), "offsets.topic.num.partitions=1\n")

@@ -93,7 +93,7 @@ fn random(rng: &mut Rng, equal: bool) -> Spec {
 }
 
 #[test]
-fn each_partition_is_given_once_and_nothing_moves_without_a_cause() {
+fn assignments_are_exclusive_and_sticky() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let equal = rng.bool();
@@ -129,7 +129,7 @@ fn each_partition_is_given_once_and_nothing_moves_without_a_cause() {
 }
 
 #[test]
-fn uniform_moves_only_what_a_member_leaves_behind() {
+fn uniform_moves_only_the_partitions_of_a_departed_member() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let mut spec = random(&mut rng, true);
@@ -149,7 +149,7 @@ fn uniform_moves_only_what_a_member_leaves_behind() {
 }
 
 #[test]
-fn uniform_takes_from_others_only_what_a_new_member_is_given() {
+fn uniform_moves_only_the_partitions_of_a_new_member() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let mut spec = random(&mut rng, true);
@@ -203,7 +203,7 @@ fn uniform_spreads_each_topic() {
 }
 
 #[test]
-fn range_cuts_topics_alike_and_puts_static_members_first() {
+fn range_copartitions_topics_and_puts_static_members_first() {
     let mut some = spec(&[5, 5], &[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
     some.members.get_mut("c").unwrap().instance = Some("one".to_owned());
     let assignment = settle(AssignorName::Range, &mut some);

@@ -49,7 +49,7 @@ fn run(seed: u64, rounds: usize) -> Printed {
 }
 
 #[test]
-fn nothing_is_read_twice_or_left_or_lost() {
+fn no_record_is_duplicated_skipped_or_lost() {
     let seeds = match std::env::var("MODEL_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..SEEDS).collect(),
@@ -73,6 +73,6 @@ fn nothing_is_read_twice_or_left_or_lost() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_run() {
     assert!(run(7, 1).0.trace == run(7, 1).0.trace);
 }

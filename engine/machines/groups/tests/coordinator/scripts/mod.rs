@@ -50,7 +50,7 @@ scripts! {
     classic_static
     classic_held_heartbeats
     classic_heartbeats_not_held
-    classic_refusals
+    classic_rejections
     offsets
     offsets_expiry
     migration

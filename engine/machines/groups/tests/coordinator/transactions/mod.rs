@@ -36,7 +36,7 @@ fn run(seed: u64) -> Printed {
 }
 
 #[test]
-fn memory_and_log_agree_with_the_rule() {
+fn memory_and_log_match_the_model() {
     let seeds = match std::env::var("MODEL_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..SEEDS).collect(),
@@ -62,13 +62,13 @@ fn memory_and_log_agree_with_the_rule() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_run() {
     assert!(run(7).0.trace == run(7).0.trace);
 }
 
 /// Validates the checks by detecting each planted fault.
 #[test]
-fn planted_faults_are_noticed() {
+fn planted_faults_are_detected() {
     for fault in [
         Planted::OffsetsNotReplayed,
         Planted::AnswerBeforeWritten,

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_a_file_is_found() {
+    fn byte_ranges_are_parsed() {
         for (range, expected) in [
             ("bytes=0-0", Some(Ok(0..1))),
             ("bytes=10-", Some(Ok(10..100))),

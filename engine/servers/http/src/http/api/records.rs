@@ -475,7 +475,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_to_go_on_from_is_read_back() {
+    fn a_pagination_cursor_round_trips() {
         let course = going_on("3:91204117,0:17,*").unwrap();
         assert_eq!(course.places, [(3, Offset(91_204_117)), (0, Offset(17))]);
         assert!(course.way == Direction::Back && course.others == Some(From::End));

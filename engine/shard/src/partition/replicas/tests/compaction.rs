@@ -64,7 +64,7 @@ async fn newest(broker: &Broker) -> BTreeMap<Vec<u8>, Offset> {
 }
 
 #[test]
-fn a_follower_whose_end_compaction_has_swallowed_goes_on_there() {
+fn a_follower_resumes_inside_a_compacted_range() {
     run(|| async {
         let world = World::new(2, 1).await;
         let (leader, follower) = (world.broker(1), world.broker(2));

@@ -78,7 +78,7 @@ async fn comes_back(world: &World) {
 }
 
 #[test]
-fn a_follower_copies_what_is_damaged_again() {
+fn a_follower_refetches_damaged_records() {
     run(|| async {
         let (world, _) = filled(2, 1).await;
         damage(&world, 2).await;
@@ -88,7 +88,7 @@ fn a_follower_copies_what_is_damaged_again() {
 }
 
 #[test]
-fn a_leader_hands_over_and_copies_what_is_damaged_from_its_successor() {
+fn a_damaged_leader_resigns_and_refetches_from_its_successor() {
     run(|| async {
         let (world, _) = filled(2, 1).await;
         damage(&world, 1).await;
@@ -98,7 +98,7 @@ fn a_leader_hands_over_and_copies_what_is_damaged_from_its_successor() {
 }
 
 #[test]
-fn the_last_replica_in_sync_gives_nothing_up_that_an_eligible_one_has() {
+fn the_last_isr_member_skips_no_record_of_an_eligible_replica() {
     run(|| async {
         let (world, leader) = filled(2, 2).await;
         world.lose(2);
@@ -135,7 +135,7 @@ async fn leads_again_with_more(world: &World, outcomes: &Rc<Outcomes>, first: u6
 
 /// The follower requests records after the corruption, in the same block.
 #[test]
-fn an_eligible_replica_that_ends_right_behind_the_damage_is_served_and_takes_over() {
+fn an_eligible_replica_ending_just_after_the_damage_takes_over() {
     run(|| async {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
@@ -171,7 +171,7 @@ fn records_also_missing_on_the_eligible_replica_are_skipped() {
 }
 
 #[test]
-fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
+fn a_retry_of_a_lost_batch_is_not_acknowledged() {
     run(|| async {
         let world = World::new(1, 1).await;
         let leader = world.broker(1);
@@ -201,7 +201,7 @@ fn a_batch_that_is_lost_is_not_acknowledged_when_it_comes_again() {
 }
 
 #[test]
-fn a_replica_that_may_be_elected_is_not_cut() {
+fn an_electable_replica_is_not_truncated() {
     run(|| async {
         let (world, leader) = filled(3, 2).await;
         damage(&world, 1).await;
@@ -247,7 +247,7 @@ fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_dama
 }
 
 #[test]
-fn a_replica_that_the_minimum_needs_is_not_cut_before_it_has_withdrawn() {
+fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
     run(|| async {
         let (world, leader) = filled(2, 2).await;
         damage(&world, 1).await;

@@ -25,7 +25,7 @@ async fn produce(broker: &Broker, (outcomes, place): (&Rc<Outcomes>, &mut u64), 
 }
 
 #[test]
-fn it_gives_up_leading_and_another_in_sync_goes_on() {
+fn a_failed_leader_resigns_to_an_in_sync_replica() {
     run(|| async {
         let world = World::new(3, 2).await;
         let first = world.broker(1);
@@ -59,7 +59,7 @@ fn it_gives_up_leading_and_another_in_sync_goes_on() {
 }
 
 #[test]
-fn the_only_in_sync_replica_stays_leader_and_refuses_writes() {
+fn the_only_in_sync_replica_stays_leader_and_rejects_writes() {
     run(|| async {
         let world = World::new(2, 1).await;
         let first = world.broker(1);

@@ -90,7 +90,7 @@ fn an_unknown_peer_gets_no_stream() {
 }
 
 #[test]
-fn a_follower_that_lies_is_refused_and_counts_for_nothing() {
+fn an_invalid_follower_position_is_rejected_and_ignored() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = leader(&world).await;
@@ -175,7 +175,7 @@ fn a_subscription_is_confirmed_before_its_first_read_from_the_disk() {
 }
 
 #[test]
-fn subscriptions_without_end_cost_a_message_each_partition() {
+fn repeated_subscriptions_queue_one_message_per_partition() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = leader(&world).await;
@@ -252,7 +252,7 @@ fn lies(frames: &[u8]) -> Vec<(LeaderBody, Vec<u8>)> {
 }
 
 #[test]
-fn a_leader_that_lies_costs_its_follower_nothing() {
+fn invalid_leader_messages_do_not_affect_the_follower() {
     run(|| async {
         let world = World::new(2, 1).await;
         let first = leader(&world).await;

@@ -130,7 +130,7 @@ fn a_follower_removes_nothing_that_its_leader_has() {
 }
 
 #[test]
-fn a_deposed_leader_is_cut_to_its_successors_log() {
+fn a_deposed_leader_truncates_to_the_new_leaders_log() {
     /// The number of ten-record batches that the isolated leader appends, so that its log diverges
     /// by thousands of records.
     const DIVERGENT_BATCHES: u64 = 300;
@@ -192,7 +192,7 @@ fn a_deposed_leader_is_cut_to_its_successors_log() {
 }
 
 #[test]
-fn a_replica_that_goes_and_comes_back_is_not_taken_for_the_one_before() {
+fn a_readded_replica_is_distinct_from_its_predecessor() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = world.broker(1);
@@ -233,7 +233,7 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
 }
 
 #[test]
-fn with_too_few_in_sync_nothing_is_promised() {
+fn nothing_is_acknowledged_below_min_isr() {
     run(|| async {
         let world = World::new(3, 2).await;
         let leader = world.broker(1);
