@@ -29,7 +29,7 @@ const RECORD_LEN: usize = 1024;
 const CHUNK_LEN: usize = 1400;
 
 /// Frames per write: a single frame, and a group commit.
-const FRAMES_OF_A_WRITE: [usize; 2] = [1, 64];
+const FRAMES_PER_WRITE: [usize; 2] = [1, 64];
 
 /// Blocks of a segment of 128 MiB, and of 1 GiB.
 const BLOCKS: [usize; 2] = [1024, 8192];
@@ -60,7 +60,7 @@ fn log() -> LogId {
 fn append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("append plan");
     let frame = frame(log(), 1);
-    for frames in FRAMES_OF_A_WRITE {
+    for frames in FRAMES_PER_WRITE {
         group.throughput(Throughput::Elements(frames as u64));
         group.bench_function(BenchmarkId::new("frames of 1 KiB", frames), |b| {
             let mut plan = AppendPlan::default();

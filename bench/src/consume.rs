@@ -5,7 +5,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
-use crate::context::{Run, close, joined, tidy};
+use crate::context::{Run, clean_up, close, joined};
 use crate::e2e::ends;
 use crate::fill::fill;
 use crate::mixed;
@@ -26,7 +26,10 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let measured = match load.start(Kind::Consume) {
         StartFrom::Beginning => read_back(&mut target, load).await?,
         StartFrom::Tail => {
-            mixed::both(&mut target, load, StartFrom::Tail, |tally| &tally.delivered).await?
+            mixed::both(&mut target, load, StartFrom::Tail, |results| {
+                &results.delivered
+            })
+            .await?
         }
     };
     Ok(close(target, measured).await)
@@ -37,18 +40,29 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
     fill(target, &topics, load).await?;
     let ends = ends(target, &topics).await?;
     let assigned = read::assigned(&topics, load);
-    let whole = assigned.iter().map(|(place, _)| ends[place.0].0).sum();
+    let whole = assigned
+        .iter()
+        .map(|(partition_index, _)| ends[partition_index.0].0)
+        .sum();
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::all(), Goal::Records(whole), meter, probe);
     let (_sender, finish) = watch::channel(Finish::At(ends.into()));
     // Opening is measured too, because the broker starts sending as soon as a stream is open.
     let mut consumers = JoinSet::new();
-    for (place, role) in assigned {
-        let reader = read::open(target, &topics, place, role, load, StartFrom::Beginning).await?;
+    for (partition_index, role) in assigned {
+        let reader = read::open(
+            target,
+            &topics,
+            partition_index,
+            role,
+            load,
+            StartFrom::Beginning,
+        )
+        .await?;
         consumers.spawn(reader.run(Inspection::Count, run.context.clone(), finish.clone()));
     }
-    let tally = joined(consumers).await;
-    let mut measured = run.end(tally, |tally| &tally.delivered).await;
-    tidy(target, &topics, &mut measured).await;
+    let results = joined(consumers).await;
+    let mut measured = run.end(results, |results| &results.delivered).await;
+    clean_up(target, &topics, &mut measured).await;
     Ok(measured)
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::interrupt;
-use crate::measure::{Tally, Track};
+use crate::measure::{ClientResults, Track};
 use crate::options::Load;
 use crate::pauses::PauseDetector;
 use crate::progress::{Goal, Live, Progress};
@@ -25,7 +25,7 @@ const SILENCE: Duration = Duration::from_secs(30);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which the watchdog checks for progress.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client's view of the run.
 #[derive(Clone, Debug)]
@@ -104,36 +104,40 @@ impl Run {
 
     /// Ends the run after all clients have finished. `counted` selects the track for the headline
     /// result.
-    pub(crate) async fn end(self, mut tally: Tally, counted: fn(&Tally) -> &Track) -> Measured {
+    pub(crate) async fn end(
+        self,
+        mut results: ClientResults,
+        counted: fn(&ClientResults) -> &Track,
+    ) -> Measured {
         self.watchdog.abort();
-        tally.generator_pause = self.pauses.end().await;
+        results.generator_pause = self.pauses.end().await;
         let ended = self.context.clock.now();
         let usage = self.metering.end().await.unwrap_or_else(|error| {
-            tally.error(format!("cannot read the broker's resource usage: {error}"));
+            results.error(format!("cannot read the broker's resource usage: {error}"));
             Usage::default()
         });
         // Querying a lost broker would only wait for the timeout.
-        let stages = match tally.lost.broken_at {
+        let stages = match results.lost.broken_at {
             Some(_) => None,
             None => self.observation.end().await,
         };
         interrupt::measures(false);
-        let is_broken = tally.lost.broken_at.is_some();
-        let mut wall = self.context.window.wall(counted(&tally).until);
+        let is_broken = results.lost.broken_at.is_some();
+        let mut wall = self.context.window.wall(counted(&results).until);
         if interrupt::is_signalled() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
             let ran = ended.saturating_sub(self.context.window.from);
-            wall = wall.min(ran).max(counted(&tally).until);
+            wall = wall.min(ran).max(counted(&results).until);
         }
         if interrupt::is_signalled() {
-            tally.error("interrupted before the end of the run");
+            results.error("interrupted before the end of the run");
         }
         if is_broken {
-            let last = tally.acked.until.max(tally.delivered.until);
-            tally.lost.last_answer_at = Some(last.as_secs_f64());
+            let last = results.acked.until.max(results.delivered.until);
+            results.lost.last_answer_at = Some(last.as_secs_f64());
         }
         Measured {
-            tally,
+            tally: results,
             wall,
             usage,
             stages,
@@ -148,10 +152,10 @@ impl Run {
 async fn silence(live: &Live) {
     let (mut seen, mut silent) = (live.records(), Duration::ZERO);
     while silent < SILENCE {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let now = live.records();
         silent = if now == seen {
-            silent + LOOK
+            silent + CHECK_INTERVAL
         } else {
             Duration::ZERO
         };
@@ -160,11 +164,11 @@ async fn silence(live: &Live) {
 }
 
 /// Waits for all clients and merges their tallies.
-pub(crate) async fn joined(mut clients: JoinSet<Tally>) -> Tally {
-    let mut sum = Tally::default();
-    while let Some(tally) = clients.join_next().await {
-        match tally {
-            Ok(tally) => sum.merge(&tally),
+pub(crate) async fn joined(mut clients: JoinSet<ClientResults>) -> ClientResults {
+    let mut sum = ClientResults::default();
+    while let Some(results) = clients.join_next().await {
+        match results {
+            Ok(results) => sum.merge(&results),
             Err(error) => sum.error(error),
         }
     }
@@ -173,7 +177,7 @@ pub(crate) async fn joined(mut clients: JoinSet<Tally>) -> Tally {
 
 /// Deletes the run's topics. A failure is added to the report's errors, so that the report is still
 /// produced.
-pub(crate) async fn tidy(target: &Target, topics: &BenchTopics, measured: &mut Measured) {
+pub(crate) async fn clean_up(target: &Target, topics: &BenchTopics, measured: &mut Measured) {
     let deleting = target.delete(topics);
     if measured.tally.lost.broken_at.is_some() {
         // One broker is gone, but others in its cluster may still respond.

@@ -41,7 +41,7 @@ pub fn apply(
 ) -> Result<Option<String>, String> {
     let ignored = Entries::read(path, &KEYS)
         .and_then(|file| configure(&file, load, is_given))
-        .map_err(|why| format!("{}: {why}", path.display()))?;
+        .map_err(|reason| format!("{}: {reason}", path.display()))?;
     Ok((!ignored.is_empty())
         .then(|| format!("driver keys that are NOT honoured: {}", ignored.join(", "))))
 }

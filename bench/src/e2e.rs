@@ -7,8 +7,8 @@ use millrace_model::Offset;
 use tokio::sync::watch;
 
 use crate::BenchError;
-use crate::context::{Run, close, joined, tidy};
-use crate::measure::Tally;
+use crate::context::{Run, clean_up, close, joined};
+use crate::measure::ClientResults;
 use crate::options::{Load, StartFrom};
 use crate::produce::{self, Stamping};
 use crate::read::{self, Finish, Inspection};
@@ -38,23 +38,23 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::at_stamps(load), &run.context, &finish);
-    let mut tally = joined(produce::start(producers, &run.context)).await;
-    let final_offsets = match stop_offsets(target, &topics, &tally).await {
+    let mut results = joined(produce::start(producers, &run.context)).await;
+    let final_offsets = match stop_offsets(target, &topics, &results).await {
         Ok(ends) => Finish::At(Arc::new(ends)),
         Err(error) => {
-            error.into_iter().for_each(|error| tally.error(error));
+            error.into_iter().for_each(|error| results.error(error));
             Finish::Now
         }
     };
     let unread = matches!(final_offsets, Finish::Now);
     // Failed consumers have already exited; their tallies hold the error.
     let _ = sender.send(final_offsets);
-    tally.merge(&joined(consumers).await);
+    results.merge(&joined(consumers).await);
     if unread {
-        tally.lost.undelivered = not_read(&tally, load);
+        results.lost.undelivered = not_read(&results, load);
     }
-    let mut measured = run.end(tally, |tally| &tally.acked).await;
-    tidy(target, &topics, &mut measured).await;
+    let mut measured = run.end(results, |results| &results.acked).await;
+    clean_up(target, &topics, &mut measured).await;
     Ok(measured)
 }
 
@@ -63,9 +63,9 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
 async fn stop_offsets(
     target: &Target,
     topics: &BenchTopics,
-    tally: &Tally,
+    results: &ClientResults,
 ) -> Result<Vec<Offset>, Option<BenchError>> {
-    if tally.lost.broken_at.is_some() {
+    if results.lost.broken_at.is_some() {
         return Err(None);
     }
     let found = tokio::time::timeout(END_TIMEOUT, ends(target, topics)).await;
@@ -87,9 +87,12 @@ pub(crate) async fn ends(target: &Target, topics: &BenchTopics) -> Result<Vec<Of
 
 /// Returns the number of acknowledged records that were not consumed, or 0 if partitions have more
 /// than one consumer.
-fn not_read(tally: &Tally, load: &Load) -> u64 {
+fn not_read(results: &ClientResults, load: &Load) -> u64 {
     match load.consumers() <= load.places() {
-        true => tally.acked.records.saturating_sub(tally.delivered.records),
+        true => results
+            .acked
+            .records
+            .saturating_sub(results.delivered.records),
         false => 0,
     }
 }

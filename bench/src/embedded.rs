@@ -23,7 +23,7 @@ pub(crate) struct Embedded {
 impl Embedded {
     /// Starts the broker with its data directory under `scratch`, reusing any existing data.
     pub(crate) fn start(load: &Load, scratch: &Path) -> Result<Self, BenchError> {
-        let refused = |error: &dyn std::fmt::Display| BenchError::Embedded(error.to_string());
+        let rejected = |error: &dyn std::fmt::Display| BenchError::Embedded(error.to_string());
         let data_dir = scratch.join("data");
         let mut layers = Layers::default();
         for (key, value) in [
@@ -34,19 +34,19 @@ impl Embedded {
             ("cores", load.shards.to_string().as_str()),
             ("shard.pinned", "false"),
         ] {
-            layers = layers.flag(key, value).map_err(|error| refused(&error))?;
+            layers = layers.flag(key, value).map_err(|error| rejected(&error))?;
         }
         for Setting { name, value } in &load.broker_config {
-            let invalid = |why: &dyn std::fmt::Display| {
-                BenchError::Options(format!("--broker-config: {why}"))
+            let invalid = |reason: &dyn std::fmt::Display| {
+                BenchError::Options(format!("--broker-config: {reason}"))
             };
             if DIRECTORY_SETTINGS.contains(&name.as_str()) {
                 return Err(invalid(&format!("use --data-dir instead of {name}")));
             }
             layers = layers.flag(name, value).map_err(|error| invalid(&error))?;
         }
-        let config = layers.build().map_err(|error| refused(&error))?.config;
-        let broker = Broker::start(config).map_err(|error| refused(&error))?;
+        let config = layers.build().map_err(|error| rejected(&error))?.config;
+        let broker = Broker::start(config).map_err(|error| rejected(&error))?;
         Ok(Self {
             broker,
             certificate: data_dir.join("tls/cert.pem"),

@@ -20,12 +20,12 @@ pub(crate) async fn fill(
 ) -> Result<(), BenchError> {
     let pool = Pool::new(load)?;
     let bar = progress::filling(load.fill());
-    for place in topics.places() {
+    for partition_index in topics.places() {
         let filler = Filler {
             target,
             topics,
             load,
-            place,
+            place: partition_index,
         };
         filler.fill(&pool, &bar).await?;
     }
@@ -49,18 +49,19 @@ impl Filler<'_> {
             target,
             topics,
             load,
-            place,
+            place: partition_index,
         } = *self;
-        let seed = place.0 as u64;
+        let seed = partition_index.0 as u64;
         let shapes = Shapes::new(load, seed);
-        let mut maker = target.batch_maker(topics, place, load, pool, seed);
-        let made: Result<Vec<_>, _> = shapes.cycle().iter().map(|of| maker.plain(of)).collect();
-        let batches = made?;
-        let role = ClientRole::Producer(place.0);
+        let mut factory = target.batch_maker(topics, partition_index, load, pool, seed);
+        let created: Result<Vec<_>, _> =
+            shapes.cycle().iter().map(|of| factory.plain(of)).collect();
+        let batches = created?;
+        let role = ClientRole::Producer(partition_index.0);
         let (mut sender, mut acks) = target
-            .producer(topics, place, role, load, AcksOption::All)
+            .producer(topics, partition_index, role, load, AcksOption::All)
             .await?;
-        let (mut left, mut number, mut unanswered) = (Remaining::of(load, place), 0, 0);
+        let (mut left, mut number, mut unanswered) = (Remaining::of(load, partition_index), 0, 0);
         while !left.is_nothing() {
             if unanswered == FILL_IN_FLIGHT {
                 stored(&mut acks).await?;
@@ -96,14 +97,14 @@ enum Remaining {
 }
 
 impl Remaining {
-    fn of(load: &Load, place: PartitionIndex) -> Self {
-        let places = load.places() as u64;
+    fn of(load: &Load, partition_index: PartitionIndex) -> Self {
+        let partitions = load.places() as u64;
         match load.count {
             Some(count) => {
-                let (each, rest) = (count.get() / places, count.get() % places);
-                Self::Records(each + u64::from((place.0 as u64) < rest))
+                let (each, rest) = (count.get() / partitions, count.get() % partitions);
+                Self::Records(each + u64::from((partition_index.0 as u64) < rest))
             }
-            None => Self::Bytes(load.fill().div_ceil(places)),
+            None => Self::Bytes(load.fill().div_ceil(partitions)),
         }
     }
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use millrace_model::ErrorCode;
 
-use crate::measure::Tally;
-use crate::pace::Parcel;
+use crate::measure::ClientResults;
+use crate::pace::ScheduledBatch;
 use crate::window::Window;
 
 /// The state of one producer, with one lane per partition. Batches are assigned to lanes
@@ -25,12 +25,12 @@ pub struct Flow {
     window: Window,
     /// Maximum number of batches in flight, across all lanes.
     limit: usize,
-    backlog: VecDeque<Parcel>,
-    lanes: Vec<VecDeque<Parcel>>,
+    backlog: VecDeque<ScheduledBatch>,
+    lanes: Vec<VecDeque<ScheduledBatch>>,
     in_flight: usize,
     /// Number of batches offered, which is also the number of the next batch.
     offered: u64,
-    tally: Tally,
+    results: ClientResults,
 }
 
 impl Flow {
@@ -44,14 +44,14 @@ impl Flow {
             lanes: vec![VecDeque::new(); lanes],
             in_flight: 0,
             offered: 0,
-            tally: Tally::default(),
+            results: ClientResults::default(),
         }
     }
 
     /// Queues a batch to be sent once the in-flight limit allows it.
-    pub fn offer(&mut self, parcel: Parcel) {
-        self.offered = parcel.number + 1;
-        self.backlog.push_back(parcel);
+    pub fn offer(&mut self, batch: ScheduledBatch) {
+        self.offered = batch.number + 1;
+        self.backlog.push_back(batch);
     }
 
     /// Returns the number of the next batch to be offered.
@@ -78,51 +78,51 @@ impl Flow {
     }
 
     /// Returns the next batch to send and its lane, if one may be sent now.
-    pub fn send_next(&mut self) -> Option<(usize, Parcel)> {
+    pub fn send_next(&mut self) -> Option<(usize, ScheduledBatch)> {
         if !self.has_room() {
             return None;
         }
-        let parcel = self.backlog.pop_front()?;
-        let lane = (parcel.number % self.lanes.len() as u64) as usize;
-        self.lanes[lane].push_back(parcel);
+        let batch = self.backlog.pop_front()?;
+        let lane = (batch.number % self.lanes.len() as u64) as usize;
+        self.lanes[lane].push_back(batch);
         self.in_flight += 1;
-        Some((lane, parcel))
+        Some((lane, batch))
     }
 
     /// Records how late a scheduled batch is sent, with as many samples as its latency will have.
-    pub fn record_send_delay(&mut self, parcel: &Parcel, now: Duration) {
-        let samples = due_together(parcel)
+    pub fn record_send_delay(&mut self, batch: &ScheduledBatch, now: Duration) {
+        let samples = group_by_schedule(batch)
             .filter(|(due, ..)| self.window.counts(*due))
             .count();
         if samples > 0 {
-            self.tally
+            self.results
                 .send_delay
-                .record_n(now.saturating_sub(parcel.ready), samples as u64);
+                .record_n(now.saturating_sub(batch.ready), samples as u64);
         }
     }
 
     /// Handles the acknowledgement of the oldest batch in flight on a lane. Returns the number of
     /// its records in the measurement window, or `None` if no batch was in flight.
-    pub fn answered(&mut self, lane: usize, now: Duration, code: ErrorCode) -> Option<u64> {
-        let parcel = self.take(lane)?;
+    pub fn handle_response(&mut self, lane: usize, now: Duration, code: ErrorCode) -> Option<u64> {
+        let batch = self.take(lane)?;
         if code != ErrorCode::None {
-            self.tally.error(code);
+            self.results.error(code);
             return Some(0);
         }
-        Some(self.count(&parcel, now, |due| Some(now.saturating_sub(due))))
+        Some(self.count(&batch, now, |due| Some(now.saturating_sub(due))))
     }
 
     /// Completes the oldest batch in flight on a lane without an acknowledgement (`acks=0`).
     pub fn left(&mut self, lane: usize, now: Duration) -> Option<u64> {
-        let parcel = self.take(lane)?;
-        Some(self.count(&parcel, now, |_| None))
+        let batch = self.take(lane)?;
+        Some(self.count(&batch, now, |_| None))
     }
 
     /// Handles a broken connection: all pending batches count as lost, with no latency recorded.
     pub fn broken(&mut self, now: Duration, reason: impl fmt::Display) {
-        self.tally.error(reason);
+        self.results.error(reason);
         let at = now.as_secs_f64() - self.window.from.as_secs_f64();
-        self.tally.lost.broken_at.get_or_insert(at);
+        self.results.lost.broken_at.get_or_insert(at);
         self.lose(|_, _| {});
     }
 
@@ -137,36 +137,36 @@ impl Flow {
     /// their latency.
     pub fn give_up(&mut self, now: Duration) {
         let from = self.window.from;
-        self.lose(|tally, due| {
+        self.lose(|results, due| {
             let waited = now.saturating_sub(due);
-            tally.acked.overdue(due - from, waited, 1);
+            results.acked.overdue(due - from, waited, 1);
         });
     }
 
     /// Returns the producer's counters.
     #[must_use]
-    pub fn into_tally(self) -> Tally {
-        self.tally
+    pub fn into_results(self) -> ClientResults {
+        self.results
     }
 
-    fn take(&mut self, lane: usize) -> Option<Parcel> {
-        let parcel = self.lanes.get_mut(lane)?.pop_front()?;
+    fn take(&mut self, lane: usize) -> Option<ScheduledBatch> {
+        let batch = self.lanes.get_mut(lane)?.pop_front()?;
         self.in_flight -= 1;
-        Some(parcel)
+        Some(batch)
     }
 
     fn count(
         &mut self,
-        parcel: &Parcel,
+        batch: &ScheduledBatch,
         now: Duration,
         latency: impl Fn(Duration) -> Option<Duration>,
     ) -> u64 {
         let (from, mut counted) = (self.window.from, 0);
-        let track = &mut self.tally.acked;
+        let track = &mut self.results.acked;
         if self.window.counts(now) {
-            track.arrived += u64::from(parcel.records);
+            track.arrived += u64::from(batch.records);
         }
-        for (due, records, bytes) in due_together(parcel) {
+        for (due, records, bytes) in group_by_schedule(batch) {
             if self.window.counts(due) {
                 track.count(due - from, records, bytes, latency(due));
                 track.until = track.until.max(now.saturating_sub(from));
@@ -176,19 +176,19 @@ impl Flow {
         counted
     }
 
-    fn lose(&mut self, each: impl Fn(&mut Tally, Duration)) {
-        let sent: Vec<Parcel> = self.lanes.iter_mut().flat_map(std::mem::take).collect();
+    fn lose(&mut self, each: impl Fn(&mut ClientResults, Duration)) {
+        let sent: Vec<ScheduledBatch> = self.lanes.iter_mut().flat_map(std::mem::take).collect();
         self.in_flight = 0;
         let waiting = std::mem::take(&mut self.backlog);
-        let sent = sent.into_iter().map(|parcel| (true, parcel));
-        let unsent = waiting.into_iter().map(|parcel| (false, parcel));
-        for (sent, parcel) in sent.chain(unsent) {
-            for (due, records, _) in due_together(&parcel) {
+        let sent = sent.into_iter().map(|batch| (true, batch));
+        let unsent = waiting.into_iter().map(|batch| (false, batch));
+        for (sent, batch) in sent.chain(unsent) {
+            for (due, records, _) in group_by_schedule(&batch) {
                 if self.window.counts(due) {
-                    each(&mut self.tally, due);
+                    each(&mut self.results, due);
                     match sent {
-                        true => self.tally.lost.unanswered += records,
-                        false => self.tally.lost.unsent += records,
+                        true => self.results.lost.unanswered += records,
+                        false => self.results.lost.unsent += records,
                     }
                 }
             }
@@ -198,13 +198,13 @@ impl Flow {
 
 /// Groups the records of a batch by scheduled time, as `(time, records, value bytes)`. There is
 /// either one group or one per record.
-fn due_together(parcel: &Parcel) -> impl Iterator<Item = (Duration, u64, u64)> {
-    let records = u64::from(parcel.records);
-    let groups = match parcel.apart.is_zero() {
+fn group_by_schedule(batch: &ScheduledBatch) -> impl Iterator<Item = (Duration, u64, u64)> {
+    let records = u64::from(batch.records);
+    let groups = match batch.interval.is_zero() {
         true => 1,
-        false => parcel.records,
+        false => batch.records,
     };
-    let (due, apart, bytes) = (parcel.due, parcel.apart, parcel.bytes);
+    let (due, apart, bytes) = (batch.due, batch.interval, batch.bytes);
     let upto = move |group: u32| u64::from(group) * bytes / u64::from(groups);
     (0..groups).map(move |group| {
         let bytes = upto(group + 1) - upto(group);
@@ -225,11 +225,11 @@ mod tests {
         }
     }
 
-    fn parcel(number: u64, due: u32) -> Parcel {
-        Parcel {
+    fn scheduled_batch(number: u64, due: u32) -> ScheduledBatch {
+        ScheduledBatch {
             number,
             due: due * MILLI,
-            apart: Duration::ZERO,
+            interval: Duration::ZERO,
             ready: due * MILLI,
             records: 10,
             bytes: 1000,
@@ -239,45 +239,52 @@ mod tests {
     #[test]
     fn in_flight_batches_are_bounded_and_lanes_alternate() {
         let mut flow = Flow::new(window(), 2, 2);
-        (0..3).for_each(|number| flow.offer(parcel(number, 150)));
-        let lane = |next: Option<(usize, Parcel)>| next.map(|(lane, of)| (lane, of.number));
+        (0..3).for_each(|number| flow.offer(scheduled_batch(number, 150)));
+        let lane = |next: Option<(usize, ScheduledBatch)>| next.map(|(lane, of)| (lane, of.number));
         assert_eq!(lane(flow.send_next()), Some((0, 0)));
         assert_eq!(lane(flow.send_next()), Some((1, 1)));
         assert_eq!(lane(flow.send_next()), None, "there is no place");
-        assert_eq!(flow.answered(1, 160 * MILLI, ErrorCode::None), Some(10));
+        assert_eq!(
+            flow.handle_response(1, 160 * MILLI, ErrorCode::None),
+            Some(10)
+        );
         assert_eq!(lane(flow.send_next()), Some((0, 2)));
-        assert_eq!(flow.answered(1, 160 * MILLI, ErrorCode::None), None);
+        assert_eq!(flow.handle_response(1, 160 * MILLI, ErrorCode::None), None);
     }
 
     #[test]
     fn latency_is_measured_from_scheduled_times_within_the_window() {
         let mut flow = Flow::new(window(), 9, 1);
         for (number, due) in [(0, 99), (1, 100), (2, 199), (3, 200)] {
-            flow.offer(parcel(number, due));
+            flow.offer(scheduled_batch(number, due));
             flow.send_next().unwrap();
         }
         for _ in 0..4 {
-            flow.answered(0, 300 * MILLI, ErrorCode::None).unwrap();
+            flow.handle_response(0, 300 * MILLI, ErrorCode::None)
+                .unwrap();
         }
-        let tally = flow.into_tally();
-        assert_eq!((tally.acked.records, tally.acked.bytes), (20, 2000));
-        assert_eq!(tally.acked.latencies.count(), 2, "once a batch");
-        assert_eq!(tally.acked.latencies.max(), 200 * MILLI);
-        assert_eq!(tally.acked.until, 200 * MILLI);
+        let results = flow.into_results();
+        assert_eq!((results.acked.records, results.acked.bytes), (20, 2000));
+        assert_eq!(results.acked.latencies.count(), 2, "once a batch");
+        assert_eq!(results.acked.latencies.max(), 200 * MILLI);
+        assert_eq!(results.acked.until, 200 * MILLI);
     }
 
     #[test]
     fn individually_scheduled_records_are_measured_individually() {
         let mut flow = Flow::new(window(), 1, 1);
-        let lingering = Parcel {
-            apart: MILLI,
+        let lingering = ScheduledBatch {
+            interval: MILLI,
             ready: 204 * MILLI,
-            ..parcel(0, 195)
+            ..scheduled_batch(0, 195)
         };
         flow.offer(lingering);
         flow.send_next().unwrap();
-        assert_eq!(flow.answered(0, 210 * MILLI, ErrorCode::None), Some(5));
-        let acked = flow.into_tally().acked;
+        assert_eq!(
+            flow.handle_response(0, 210 * MILLI, ErrorCode::None),
+            Some(5)
+        );
+        let acked = flow.into_results().acked;
         assert_eq!((acked.latencies.count(), acked.bytes), (5, 500));
         assert_eq!(acked.latencies.max(), 15 * MILLI);
     }
@@ -285,51 +292,51 @@ mod tests {
     #[test]
     fn records_sent_to_a_dead_broker_are_counted_without_latency() {
         let mut flow = Flow::new(window(), 2, 1);
-        (0..3).for_each(|number| flow.offer(parcel(number, 150)));
+        (0..3).for_each(|number| flow.offer(scheduled_batch(number, 150)));
         flow.send_next().unwrap();
         flow.send_next().unwrap();
         flow.broken(170 * MILLI, "gone");
-        let tally = flow.into_tally();
-        assert_eq!((tally.lost.unanswered, tally.lost.unsent), (20, 10));
-        assert!((tally.lost.broken_at.unwrap() - 0.07).abs() < 1e-9);
-        assert_eq!(tally.acked.latencies.count(), 0);
-        assert_eq!(tally.errors["gone"], 1);
+        let results = flow.into_results();
+        assert_eq!((results.lost.unanswered, results.lost.unsent), (20, 10));
+        assert!((results.lost.broken_at.unwrap() - 0.07).abs() < 1e-9);
+        assert_eq!(results.acked.latencies.count(), 0);
+        assert_eq!(results.errors["gone"], 1);
     }
 
     #[test]
     fn abandoned_records_count_their_wait() {
         let mut flow = Flow::new(window(), 1, 1);
-        (0..2).for_each(|number| flow.offer(parcel(number, 150)));
+        (0..2).for_each(|number| flow.offer(scheduled_batch(number, 150)));
         flow.send_next().unwrap();
         flow.give_up(5000 * MILLI);
-        let tally = flow.into_tally();
-        assert_eq!((tally.lost.unanswered, tally.lost.unsent), (10, 10));
-        assert_eq!(tally.acked.records, 0);
-        assert_eq!(tally.acked.latencies.count(), 2);
-        assert_eq!(tally.acked.latencies.max(), 4850 * MILLI);
+        let results = flow.into_results();
+        assert_eq!((results.lost.unanswered, results.lost.unsent), (10, 10));
+        assert_eq!(results.acked.records, 0);
+        assert_eq!(results.acked.latencies.count(), 2);
+        assert_eq!(results.acked.latencies.max(), 4850 * MILLI);
     }
 
     #[test]
     fn a_rejected_record_counts_as_an_error() {
         let mut flow = Flow::new(window(), 1, 1);
-        flow.offer(parcel(0, 150));
+        flow.offer(scheduled_batch(0, 150));
         flow.send_next().unwrap();
-        flow.answered(0, 151 * MILLI, ErrorCode::MessageTooLarge);
-        let tally = flow.into_tally();
-        assert_eq!(tally.errors.values().sum::<u64>(), 1);
-        assert_eq!(tally.acked.records, 0);
+        flow.handle_response(0, 151 * MILLI, ErrorCode::MessageTooLarge);
+        let results = flow.into_results();
+        assert_eq!(results.errors.values().sum::<u64>(), 1);
+        assert_eq!(results.acked.records, 0);
     }
 
     #[test]
     fn send_delay_excludes_the_warm_up_and_the_linger_time() {
         let mut flow = Flow::new(window(), 1, 1);
-        flow.record_send_delay(&parcel(0, 50), 160 * MILLI);
-        let lingering = Parcel {
+        flow.record_send_delay(&scheduled_batch(0, 50), 160 * MILLI);
+        let lingering = ScheduledBatch {
             ready: 155 * MILLI,
-            ..parcel(1, 150)
+            ..scheduled_batch(1, 150)
         };
         flow.record_send_delay(&lingering, 162 * MILLI);
-        let delay = flow.into_tally().send_delay;
+        let delay = flow.into_results().send_delay;
         assert_eq!((delay.count(), delay.max()), (1, 7 * MILLI));
     }
 }

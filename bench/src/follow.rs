@@ -55,7 +55,7 @@ pub(crate) async fn produce(
     log: LogId,
     acks: Acks,
 ) -> Result<(FollowingSender, FollowingAcks), ClientError> {
-    let (frames, answers, _) = client.produce_stream(log, acks).await?;
+    let (frames, responses, _) = client.produce_stream(log, acks).await?;
     let is_finished = false;
     let route = Arc::new(Route {
         client: client.clone(),
@@ -68,7 +68,7 @@ pub(crate) async fn produce(
         unanswered: Mutex::default(),
     });
     let sender = FollowingSender(Arc::clone(&route));
-    let acks = answers;
+    let acks = responses;
     Ok((sender, FollowingAcks { route, acks }))
 }
 
@@ -168,8 +168,8 @@ impl FollowingAcks {
     /// Returns the result of the next frame, or `None` after the last one.
     pub(crate) async fn next(&mut self) -> Result<Option<ErrorCode>, ClientError> {
         loop {
-            let answer = self.acks.next().await;
-            let code = match answer {
+            let response = self.acks.next().await;
+            let code = match response {
                 Ok(Some(ack)) => ErrorCode::from_i16(ack.code),
                 Ok(None) if self.route.is_complete().await => return Ok(None),
                 Ok(None) => {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use millrace_bench::bottleneck::Around;
+use millrace_bench::bottleneck::PartialLimits;
 use millrace_bench::compare::Experiment;
 use millrace_bench::interrupt::{self, unless_interrupted};
 use millrace_bench::limits::Limits;
@@ -167,7 +167,7 @@ fn work(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
 
 /// Runs the load and, with `--limits`, measures the machine's limits before and after it.
 async fn within_limits(kind: Kind, load: &Load) -> Result<Report, BenchError> {
-    let limits = Around::begin(kind, load).await?;
+    let limits = PartialLimits::begin(kind, load).await?;
     let mut report = measure(kind, load).await?;
     if let Some(limits) = limits {
         report.limits = limits.end(&report).await?;
@@ -214,7 +214,7 @@ fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
         let page = html::page(std::slice::from_ref(report));
         written &= wrote(path, |file| file.write_all(page.as_bytes()));
     }
-    Ok(match written && report.is_sound() {
+    Ok(match written && report.is_successful() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })

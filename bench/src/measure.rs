@@ -352,7 +352,7 @@ impl Lost {
 
 /// One client's results in the measurement window. Tallies can be merged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Tally {
+pub struct ClientResults {
     /// Records acknowledged.
     pub acked: Track,
     /// Records that reached a consumer.
@@ -369,7 +369,7 @@ pub struct Tally {
     pub errors: BTreeMap<String, u64>,
 }
 
-impl Tally {
+impl ClientResults {
     /// Adds another client's results.
     pub fn merge(&mut self, other: &Self) {
         self.acked.merge(&other.acked);

@@ -7,9 +7,9 @@
 use tokio::sync::watch;
 
 use crate::BenchError;
-use crate::context::{Run, close, joined, tidy};
+use crate::context::{Run, clean_up, close, joined};
 use crate::fill::fill;
-use crate::measure::{Tally, Track};
+use crate::measure::{ClientResults, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::produce::{self, Stamping};
 use crate::read::{self, Finish, Inspection};
@@ -28,7 +28,10 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
 }
 
 pub(crate) async fn run_on(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
-    both(target, load, load.start(Kind::Mixed), |tally| &tally.acked).await
+    both(target, load, load.start(Kind::Mixed), |results| {
+        &results.acked
+    })
+    .await
 }
 
 /// Runs producers and consumers. `counted` selects the track for the headline result.
@@ -36,7 +39,7 @@ pub(crate) async fn both(
     target: &mut Target,
     load: &Load,
     from: StartFrom,
-    counted: fn(&Tally) -> &Track,
+    counted: fn(&ClientResults) -> &Track,
 ) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
     if from == StartFrom::Beginning {
@@ -48,11 +51,11 @@ pub(crate) async fn both(
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::Count, &run.context, &finish);
-    let mut tally = joined(produce::start(producers, &run.context)).await;
+    let mut results = joined(produce::start(producers, &run.context)).await;
     // Failed consumers have already exited; their tallies hold the error.
     let _ = sender.send(Finish::Now);
-    tally.merge(&joined(consumers).await);
-    let mut measured = run.end(tally, counted).await;
-    tidy(target, &topics, &mut measured).await;
+    results.merge(&joined(consumers).await);
+    let mut measured = run.end(results, counted).await;
+    clean_up(target, &topics, &mut measured).await;
     Ok(measured)
 }

@@ -20,13 +20,13 @@ const NANOS: u128 = 1_000_000_000;
 
 /// A scheduled batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Parcel {
+pub struct ScheduledBatch {
     /// The batch's zero-based number within its producer.
     pub number: u64,
     /// The scheduled time of its first record.
     pub due: Duration,
     /// The interval between its records, or zero if all are scheduled together.
-    pub apart: Duration,
+    pub interval: Duration,
     /// The earliest time at which it can be sent.
     pub ready: Duration,
     /// Number of records.
@@ -108,7 +108,7 @@ impl Supply {
 
     /// Returns the next batch, or `None` after the last. In a closed loop, `now` is its scheduled
     /// time.
-    pub fn next_at(&mut self, now: Duration) -> Option<Parcel> {
+    pub fn next_at(&mut self, now: Duration) -> Option<ScheduledBatch> {
         let shape = self.shapes.of(self.next_batch);
         let records = u32::try_from(shape.sizes.len()).expect("its limit is a u32");
         let at_once = |due| (due, Duration::ZERO, due);
@@ -132,10 +132,10 @@ impl Supply {
         if let Some(left) = self.left.as_mut().filter(|_| self.window.from <= due) {
             *left = left.saturating_sub(u64::from(records));
         }
-        let parcel = Parcel {
+        let batch = ScheduledBatch {
             number: self.next_batch,
             due,
-            apart,
+            interval: apart,
             // The last batch must not linger beyond the window, which would lower the reported rate.
             ready: self.window.to.map_or(ready, |end| ready.min(end)),
             records,
@@ -143,15 +143,15 @@ impl Supply {
         };
         self.next_batch += 1;
         self.next_record += u64::from(records);
-        Some(parcel)
+        Some(batch)
     }
 }
 
 /// Iterates over the batches of an open loop, regardless of the current time.
 impl Iterator for Supply {
-    type Item = Parcel;
+    type Item = ScheduledBatch;
 
-    fn next(&mut self) -> Option<Parcel> {
+    fn next(&mut self) -> Option<ScheduledBatch> {
         debug_assert!(self.is_open_loop(), "a closed loop has no schedule");
         self.next_at(Duration::ZERO)
     }
@@ -168,35 +168,35 @@ fn nanos(nanos: u128) -> Duration {
 }
 
 /// Sends each scheduled batch to its producer's channel when it is ready, until all schedules end.
-pub(crate) fn run(clock: Clock, mut schedules: Vec<(Supply, flume::Sender<Parcel>)>) {
+pub(crate) fn run(clock: Clock, mut schedules: Vec<(Supply, flume::Sender<ScheduledBatch>)>) {
     let mut upcoming = BinaryHeap::with_capacity(schedules.len());
-    let mut parcels = Vec::with_capacity(schedules.len());
+    let mut batches = Vec::with_capacity(schedules.len());
     for (producer, (supply, _)) in schedules.iter_mut().enumerate() {
-        let parcel = supply.next();
-        upcoming.extend(parcel.map(|parcel| Reverse((parcel.ready, producer))));
-        parcels.push(parcel);
+        let batch = supply.next();
+        upcoming.extend(batch.map(|batch| Reverse((batch.ready, producer))));
+        batches.push(batch);
     }
     while let Some(Reverse((ready, producer))) = upcoming.pop() {
         sleep_until(clock, ready);
         let (supply, parcels_of) = &mut schedules[producer];
-        let gone = parcels[producer]
+        let gone = batches[producer]
             .take()
-            .is_none_or(|parcel| parcels_of.send(parcel).is_err());
+            .is_none_or(|batch| parcels_of.send(batch).is_err());
         if gone {
             continue; // The producer has stopped.
         }
-        parcels[producer] = supply.next();
-        let next = parcels[producer].map(|parcel| Reverse((parcel.ready, producer)));
+        batches[producer] = supply.next();
+        let next = batches[producer].map(|batch| Reverse((batch.ready, producer)));
         upcoming.extend(next);
     }
 }
 
-fn sleep_until(clock: Clock, moment: Duration) {
-    let left = moment.saturating_sub(clock.now());
+fn sleep_until(clock: Clock, time: Duration) {
+    let left = time.saturating_sub(clock.now());
     if left > WAKE_UP_SLACK {
         thread::sleep(left - WAKE_UP_SLACK);
     }
-    while clock.now() < moment {
+    while clock.now() < time {
         thread::yield_now();
     }
 }
@@ -214,7 +214,7 @@ mod tests {
         Supply::new(&load, Window::new(&load), shapes, index)
     }
 
-    fn all(mut supply: Supply) -> Vec<Parcel> {
+    fn all(mut supply: Supply) -> Vec<ScheduledBatch> {
         std::iter::from_fn(|| supply.next_at(Duration::ZERO)).collect()
     }
 
@@ -229,15 +229,15 @@ mod tests {
         assert!(
             first
                 .iter()
-                .all(|of| of.apart.is_zero() && of.ready == of.due)
+                .all(|of| of.interval.is_zero() && of.ready == of.due)
         );
     }
 
     #[test]
     fn a_rate_that_divides_badly_does_not_drift() {
         let line = "produce --rate 300007 --producers 3 --duration 100s --warm-up 0s --batch 1000";
-        let parcels = all(supply(line, 0));
-        let last = parcels.last().expect("there are many");
+        let batches = all(supply(line, 0));
+        let last = batches.last().expect("there are many");
         let records = u128::from(last.number) * 1000;
         assert_eq!(last.due.as_nanos(), records * 3 * NANOS / 300_007);
     }
@@ -250,15 +250,15 @@ mod tests {
         assert_eq!((cut[1].due, cut[1].ready), (4 * MILLI, 7 * MILLI));
         let full = all(supply(&format!("{line} 3"), 0));
         assert_eq!((full[0].records, full[0].ready), (3, 2 * MILLI));
-        assert_eq!(full[1].apart, MILLI);
+        assert_eq!(full[1].interval, MILLI);
     }
 
     #[test]
     fn the_last_batch_is_sent_when_the_window_ends() {
         let line = "produce --rate 100 --duration 1s --warm-up 0s --linger 700ms --batch";
         for (batch, first) in [(1000, 700), (60, 590)] {
-            let parcels = all(supply(&format!("{line} {batch}"), 0));
-            let ready: Vec<Duration> = parcels.iter().map(|parcel| parcel.ready).collect();
+            let batches = all(supply(&format!("{line} {batch}"), 0));
+            let ready: Vec<Duration> = batches.iter().map(|scheduled| scheduled.ready).collect();
             assert_eq!(ready, [first * MILLI, 1000 * MILLI]);
         }
     }
@@ -270,7 +270,7 @@ mod tests {
             let mut supply = supply(line, index);
             assert!(supply.next_at(Duration::ZERO).is_some(), "the warm-up");
             let after = std::iter::from_fn(|| supply.next_at(2000 * MILLI));
-            after.map(|parcel| parcel.records).sum::<u32>()
+            after.map(|batch| batch.records).sum::<u32>()
         };
         assert_eq!([counted(0), counted(1), counted(2)], [4, 4, 4]);
     }
@@ -280,7 +280,7 @@ mod tests {
         let (sender, receiver) = flume::unbounded();
         let line = "produce --rate 1000 --duration 20ms --warm-up 0s";
         run(Clock::start(), vec![(supply(line, 0), sender)]);
-        let due: Vec<Duration> = receiver.drain().map(|parcel| parcel.due).collect();
+        let due: Vec<Duration> = receiver.drain().map(|batch| batch.due).collect();
         assert_eq!(due.len(), 20);
         assert_eq!(due[7], 7 * MILLI);
     }

@@ -89,9 +89,9 @@ impl Pool {
             }
             Payload::Text => text(&mut random, len),
             Payload::File(path) => {
-                let wrong = |why: String| {
+                let wrong = |reason: String| {
                     let path = path.display();
-                    BenchError::Options(format!("--payload: {path}: {why}"))
+                    BenchError::Options(format!("--payload: {path}: {reason}"))
                 };
                 let mut bytes = Vec::new();
                 File::open(path)
@@ -115,7 +115,7 @@ impl Pool {
 }
 
 /// Builds the batches of one producer for one partition.
-pub(crate) struct BatchMaker {
+pub(crate) struct BatchFactory {
     form: Form,
     spec: BatchSpec,
     pool: Pool,
@@ -125,7 +125,7 @@ pub(crate) struct BatchMaker {
     builder: BatchBuilder,
 }
 
-impl BatchMaker {
+impl BatchFactory {
     pub(crate) fn new(form: Form, load: &Load, pool: Pool, seed: u64) -> Self {
         let spec = BatchSpec {
             compression: load.compression.into(),
@@ -168,12 +168,13 @@ impl BatchMaker {
         shape: &Shape,
         stamp: impl Fn(u32, &mut [u8]),
     ) -> Result<Bytes, BenchError> {
-        let made = now();
+        let created = now();
         for (index, size) in (0..).zip(&shape.sizes) {
             self.cut(*size);
             stamp(index, &mut self.value);
             let none = std::iter::empty::<Header<'_>>();
-            self.builder.append(None, Some(&self.value), none, made)?;
+            self.builder
+                .append(None, Some(&self.value), none, created)?;
         }
         match self.form {
             Form::Frame(log) => {
@@ -234,16 +235,16 @@ mod tests {
         values.collect()
     }
 
-    fn made(line: &str) -> (BatchMaker, Shapes) {
+    fn made(line: &str) -> (BatchFactory, Shapes) {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
-        let maker = BatchMaker::new(Form::Bare, &load, Pool::new(&load).unwrap(), 1);
-        (maker, Shapes::new(&load, 1))
+        let factory = BatchFactory::new(Form::Bare, &load, Pool::new(&load).unwrap(), 1);
+        (factory, Shapes::new(&load, 1))
     }
 
     #[test]
     fn the_records_of_a_batch_differ() {
-        let (mut maker, shapes) = made("produce --batch 64 --compression zstd");
-        let batch = maker.plain(shapes.of(0)).unwrap();
+        let (mut factory, shapes) = made("produce --batch 64 --compression zstd");
+        let batch = factory.plain(shapes.of(0)).unwrap();
         assert!(batch.len() > 64 * 1024, "random bytes do not compress");
         let values = values(&batch);
         assert!((1..64).all(|other| values[other] != values[0]));
@@ -251,9 +252,9 @@ mod tests {
 
     #[test]
     fn each_record_carries_its_scheduled_time() {
-        let (mut maker, shapes) = made("e2e --batch 3 --size 8..20");
+        let (mut factory, shapes) = made("e2e --batch 3 --size 8..20");
         let milli = Duration::from_millis(1);
-        let batch = maker.stamped(shapes.of(1), 7 * milli, milli).unwrap();
+        let batch = factory.stamped(shapes.of(1), 7 * milli, milli).unwrap();
         let stamps: Vec<_> = values(&batch).iter().map(|of| stamp_of(of)).collect();
         assert_eq!(stamps, [Some(7 * milli), Some(8 * milli), Some(9 * milli)]);
         assert_eq!(stamp_of(b"short"), None);
@@ -267,8 +268,8 @@ mod tests {
             "produce --batch 5 --size 3 --payload file:{}",
             file.path().display()
         );
-        let (mut maker, shapes) = made(&line);
-        let sent = values(&maker.plain(shapes.of(0)).unwrap()).concat();
+        let (mut factory, shapes) = made(&line);
+        let sent = values(&factory.plain(shapes.of(0)).unwrap()).concat();
         let sent = String::from_utf8(sent).unwrap();
         assert!("abcde".repeat(5).contains(&sent), "{sent}");
     }
@@ -286,8 +287,8 @@ mod tests {
     #[test]
     fn a_batch_of_one_mebibyte_includes_its_headers() {
         for size in [10, 63, 64, 1024, 8192] {
-            let (mut maker, shapes) = made(&format!("produce --batch-bytes 1MiB --size {size}"));
-            let len = maker.plain(shapes.of(0)).unwrap().len();
+            let (mut factory, shapes) = made(&format!("produce --batch-bytes 1MiB --size {size}"));
+            let len = factory.plain(shapes.of(0)).unwrap().len();
             assert!((900_000..=1 << 20).contains(&len), "{size}: {len}");
         }
     }

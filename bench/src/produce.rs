@@ -9,13 +9,13 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
-use crate::context::{Run, RunContext, close, joined, tidy};
+use crate::context::{Run, RunContext, clean_up, close, joined};
 use crate::flow::Flow;
 use crate::interrupt;
-use crate::measure::Tally;
+use crate::measure::ClientResults;
 use crate::options::{AcksOption, Load};
-use crate::pace::{self, Parcel, Supply};
-use crate::payload::{BatchMaker, Pool};
+use crate::pace::{self, ScheduledBatch, Supply};
+use crate::payload::{BatchFactory, Pool};
 use crate::progress::{Goal, Live};
 use crate::report::Measured;
 use crate::shape::Shapes;
@@ -38,9 +38,9 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let producers = open(target, &topics, load, Stamping::Once).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), goal(load), meter, probe);
-    let tally = joined(start(producers, &run.context)).await;
-    let mut measured = run.end(tally, |tally| &tally.acked).await;
-    tidy(target, &topics, &mut measured).await;
+    let results = joined(start(producers, &run.context)).await;
+    let mut measured = run.end(results, |results| &results.acked).await;
+    clean_up(target, &topics, &mut measured).await;
     Ok(measured)
 }
 
@@ -90,16 +90,16 @@ pub(crate) async fn open(
         let seed = index as u64;
         let shapes = Arc::new(Shapes::new(load, seed));
         let mut lanes = Vec::new();
-        for place in topics.places_of(index, load.producers.get()) {
+        for place in topics.partitions_of(index, load.producers.get()) {
             let role = ClientRole::Producer(index);
             let (sender, acks) = target
                 .producer(topics, place, role, load, load.acks)
                 .await?;
-            let maker = target.batch_maker(topics, place, load, &pool, seed);
+            let factory = target.batch_maker(topics, place, load, &pool, seed);
             lanes.push(Lane {
                 sender,
                 acks,
-                batches: Batches::new(maker, &shapes, stamping)?,
+                batches: Batches::new(factory, &shapes, stamping)?,
             });
         }
         producers.push(Producer {
@@ -112,7 +112,7 @@ pub(crate) async fn open(
 }
 
 /// Starts all producers and, in an open loop, the scheduling thread.
-pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<Tally> {
+pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<ClientResults> {
     let (mut running, mut schedules) = (JoinSet::new(), Vec::new());
     for producer in producers {
         let shapes = Arc::clone(&producer.shapes);
@@ -120,10 +120,10 @@ pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<T
         let coming = match supply.is_open_loop() {
             true => {
                 // Holds batches that are due but unsent. The rate and the run's length bound it.
-                let (due, parcels) = flume::unbounded();
+                let (due, batches) = flume::unbounded();
                 let schedule = supply.clone();
                 schedules.push((supply, due));
-                BatchSource::Due { parcels, schedule }
+                BatchSource::Due { batches, schedule }
             }
             false => BatchSource::OnDemand(supply),
         };
@@ -139,27 +139,27 @@ pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<T
 /// A lane's batches: prebuilt, or built on demand.
 enum Batches {
     Same(Vec<Bytes>),
-    New(Box<BatchMaker>),
+    New(Box<BatchFactory>),
 }
 
 impl Batches {
-    fn new(mut maker: BatchMaker, shapes: &Shapes, of: Stamping) -> Result<Self, BenchError> {
+    fn new(mut factory: BatchFactory, shapes: &Shapes, of: Stamping) -> Result<Self, BenchError> {
         Ok(match of {
             Stamping::Once => {
                 let cycle = shapes.cycle().iter();
-                let made: Result<_, _> = cycle.map(|shape| maker.plain(shape)).collect();
-                Self::Same(made?)
+                let created: Result<_, _> = cycle.map(|shape| factory.plain(shape)).collect();
+                Self::Same(created?)
             }
-            Stamping::Each => Self::New(Box::new(maker)),
+            Stamping::Each => Self::New(Box::new(factory)),
         })
     }
 
-    fn make(&mut self, parcel: &Parcel, shapes: &Shapes) -> Result<Bytes, BenchError> {
+    fn create(&mut self, batch: &ScheduledBatch, shapes: &Shapes) -> Result<Bytes, BenchError> {
         match self {
-            Self::Same(cycle) => Ok(cycle[shapes.index(parcel.number)].clone()),
-            Self::New(maker) => {
-                let shape = shapes.of(parcel.number);
-                maker.stamped(shape, parcel.due, parcel.apart)
+            Self::Same(cycle) => Ok(cycle[shapes.index(batch.number)].clone()),
+            Self::New(factory) => {
+                let shape = shapes.of(batch.number);
+                factory.stamped(shape, batch.due, batch.interval)
             }
         }
     }
@@ -170,7 +170,7 @@ enum BatchSource {
     /// The scheduling thread.
     Due {
         /// Batches that are due.
-        parcels: flume::Receiver<Parcel>,
+        batches: flume::Receiver<ScheduledBatch>,
         /// A copy of the whole schedule.
         schedule: Supply,
     },
@@ -209,12 +209,12 @@ impl Shared {
     }
 }
 
-fn protocol(why: &str) -> BenchError {
-    BenchError::Client(ClientError::Protocol(why.to_owned()))
+fn protocol(reason: &str) -> BenchError {
+    BenchError::Client(ClientError::Protocol(reason.to_owned()))
 }
 
 impl Producer {
-    async fn run(self, coming: BatchSource, context: RunContext) -> Tally {
+    async fn run(self, coming: BatchSource, context: RunContext) -> ClientResults {
         let RunContext {
             clock,
             window,
@@ -228,9 +228,12 @@ impl Producer {
             clock,
             live: Arc::clone(live),
         });
-        let answered = load.acks != AcksOption::None;
+        let responded = load.acks != AcksOption::None;
         let late = match &coming {
-            BatchSource::Due { parcels, schedule } => Some((parcels.clone(), schedule.clone())),
+            BatchSource::Due {
+                batches: scheduled,
+                schedule,
+            } => Some((scheduled.clone(), schedule.clone())),
             BatchSource::OnDemand(_) => None,
         };
         let mut tasks = JoinSet::new();
@@ -244,8 +247,8 @@ impl Producer {
             },
         ) in self.lanes.into_iter().enumerate()
         {
-            if answered {
-                tasks.spawn(take_answers(lane, acks, Arc::clone(&shared)));
+            if responded {
+                tasks.spawn(receive_responses(lane, acks, Arc::clone(&shared)));
             }
             outgoing.push((sender, batches));
         }
@@ -253,14 +256,14 @@ impl Producer {
             coming,
             lanes: outgoing,
             shapes: self.shapes,
-            answered,
+            answered: responded,
         };
         tasks.spawn(sending.run(Arc::clone(&shared)));
         let ended = until_done(&mut tasks, &context).await;
         tasks.shutdown().await;
         let mut flow = std::mem::replace(&mut *shared.flow(), Flow::new(window, 1, 1));
-        let late = late.map(|(parcels, schedule)| {
-            parcels.try_iter().for_each(|parcel| flow.offer(parcel));
+        let late = late.map(|(scheduled, schedule)| {
+            scheduled.try_iter().for_each(|batch| flow.offer(batch));
             schedule
         });
         match ended {
@@ -271,13 +274,13 @@ impl Producer {
                 // An open loop omits nothing, so the rest of the schedule also counts as lost.
                 if let Some(schedule) = late {
                     let known = flow.offered();
-                    let rest = schedule.skip_while(|parcel| parcel.number < known);
-                    rest.for_each(|parcel| flow.offer(parcel));
+                    let rest = schedule.skip_while(|batch| batch.number < known);
+                    rest.for_each(|batch| flow.offer(batch));
                 }
                 flow.broken(clock.now(), error);
             }
         }
-        flow.into_tally()
+        flow.into_results()
     }
 }
 
@@ -316,12 +319,14 @@ struct Sending {
 
 impl Sending {
     async fn run(mut self, shared: Arc<Shared>) -> Result<(), BenchError> {
-        while let Some(parcel) = self.coming.next(&shared).await {
-            let (lane, parcel) = self.placed(parcel, &shared).await;
+        while let Some(scheduled) = self.coming.next(&shared).await {
+            let (lane, scheduled) = self.placed(scheduled, &shared).await;
             let (sender, batches) = &mut self.lanes[lane];
-            let batch = batches.make(&parcel, &self.shapes)?;
+            let batch = batches.create(&scheduled, &self.shapes)?;
             if matches!(self.coming, BatchSource::Due { .. }) {
-                shared.flow().record_send_delay(&parcel, shared.clock.now());
+                shared
+                    .flow()
+                    .record_send_delay(&scheduled, shared.clock.now());
             }
             sender.send(batch).await?;
             if !self.answered {
@@ -336,8 +341,8 @@ impl Sending {
     }
 
     /// Waits for an in-flight slot, then returns the lane and the batch to send.
-    async fn placed(&self, parcel: Parcel, shared: &Shared) -> (usize, Parcel) {
-        shared.flow().offer(parcel);
+    async fn placed(&self, batch: ScheduledBatch, shared: &Shared) -> (usize, ScheduledBatch) {
+        shared.flow().offer(batch);
         loop {
             shared.has_room().await;
             if let Some(placed) = shared.flow().send_next() {
@@ -348,9 +353,9 @@ impl Sending {
 }
 
 impl BatchSource {
-    async fn next(&mut self, shared: &Shared) -> Option<Parcel> {
+    async fn next(&mut self, shared: &Shared) -> Option<ScheduledBatch> {
         match self {
-            Self::Due { parcels, .. } => parcels.recv_async().await.ok(),
+            Self::Due { batches, .. } => batches.recv_async().await.ok(),
             Self::OnDemand(supply) => {
                 shared.has_room().await;
                 supply.next_at(shared.clock.now())
@@ -360,7 +365,7 @@ impl BatchSource {
 }
 
 /// Receives the acknowledgements of one lane.
-async fn take_answers(
+async fn receive_responses(
     lane: usize,
     mut acks: Acknowledgements,
     shared: Arc<Shared>,
@@ -371,7 +376,7 @@ async fn take_answers(
             shared
                 .live
                 .waited(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
-            flow.answered(lane, now, code)
+            flow.handle_response(lane, now, code)
         };
         shared.freed(counted)?;
     }

@@ -75,17 +75,17 @@ pub(crate) async fn once(
         Kind::E2e => e2e::run_on(target, load).await,
         Kind::Mixed => mixed::run_on(target, load).await,
         Kind::Consume => {
-            let why = "--ramp raises the rate of producers: run produce, e2e or mixed";
-            Err(BenchError::Options(why.to_owned()))
+            let reason = "--ramp raises the rate of producers: run produce, e2e or mixed";
+            Err(BenchError::Options(reason.to_owned()))
         }
     }
 }
 
 fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
-    let tally = &measured.tally;
+    let results = &measured.tally;
     let latencies = match report.mode {
-        Kind::E2e => &tally.delivered.latencies,
-        _ => &tally.acked.latencies,
+        Kind::E2e => &results.delivered.latencies,
+        _ => &results.acked.latencies,
     };
     let latency = latencies.quantile(bound.quantile.share());
     let measured = latencies.count() > 0;
@@ -93,7 +93,7 @@ fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
         rate,
         records_per_second: report.overload_rate().unwrap_or(report.records_per_second),
         latency_us: latency.as_nanos() as f64 / 1e3,
-        kept: measured && latency <= bound.latency && report.is_sound(),
+        kept: measured && latency <= bound.latency && report.is_successful(),
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::BenchError;
 use crate::context::RunContext;
-use crate::measure::Tally;
+use crate::measure::ClientResults;
 use crate::options::{Load, StartFrom};
 use crate::payload::stamp_of;
 use crate::target::{BenchTopics, ClientRole, PartitionIndex, Target};
@@ -59,8 +59,8 @@ pub(crate) struct Reader {
 pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(PartitionIndex, ClientRole)> {
     let consumers = load.consumers();
     let of = |index| {
-        let places = topics.places_of(index, consumers).into_iter();
-        places.map(move |place| (place, ClientRole::Consumer(index)))
+        let partitions = topics.partitions_of(index, consumers).into_iter();
+        partitions.map(move |partition_index| (partition_index, ClientRole::Consumer(index)))
     };
     (0..consumers).flat_map(of).collect()
 }
@@ -72,14 +72,16 @@ pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(PartitionIndex
 pub(crate) async fn open(
     target: &Target,
     topics: &BenchTopics,
-    place: PartitionIndex,
+    partition_index: PartitionIndex,
     role: ClientRole,
     load: &Load,
     from: StartFrom,
 ) -> Result<Reader, BenchError> {
     Ok(Reader {
-        place,
-        batches: target.consumer(topics, place, role, load, from).await?,
+        place: partition_index,
+        batches: target
+            .consumer(topics, partition_index, role, load, from)
+            .await?,
         from,
     })
 }
@@ -95,8 +97,8 @@ pub(crate) async fn open_all(
     from: StartFrom,
 ) -> Result<Vec<Reader>, BenchError> {
     let mut readers = Vec::new();
-    for (place, role) in assigned(topics, load) {
-        readers.push(open(target, topics, place, role, load, from).await?);
+    for (partition_index, role) in assigned(topics, load) {
+        readers.push(open(target, topics, partition_index, role, load, from).await?);
     }
     Ok(readers)
 }
@@ -104,13 +106,13 @@ pub(crate) async fn open_all(
 /// Spawns a task for each reader.
 pub(crate) fn start(
     readers: Vec<Reader>,
-    look: Inspection,
+    inspection: Inspection,
     context: &RunContext,
     finish: &watch::Receiver<Finish>,
-) -> JoinSet<Tally> {
+) -> JoinSet<ClientResults> {
     let mut running = JoinSet::new();
     for reader in readers {
-        running.spawn(reader.run(look, context.clone(), finish.clone()));
+        running.spawn(reader.run(inspection, context.clone(), finish.clone()));
     }
     running
 }
@@ -118,13 +120,13 @@ pub(crate) fn start(
 impl Reader {
     pub(crate) async fn run(
         mut self,
-        look: Inspection,
+        inspection: Inspection,
         context: RunContext,
         mut finish: watch::Receiver<Finish>,
-    ) -> Tally {
-        let mut tally = Tally::default();
+    ) -> ClientResults {
+        let mut results = ClientResults::default();
         let mut counter = Counter {
-            look,
+            inspection,
             context: &context,
             scratch: Decompressor::new(),
         };
@@ -135,42 +137,42 @@ impl Reader {
         loop {
             let end = match &*finish.borrow_and_update() {
                 Finish::Open => None,
-                Finish::Now => return tally,
+                Finish::Now => return results,
                 Finish::At(ends) => Some(ends[self.place.0]),
             };
             if end.is_some_and(|end| position.unwrap_or_default() >= end) {
-                return tally;
+                return results;
             }
             let batch = tokio::select! {
                 batch = self.batches.next() => batch,
                 changed = finish.changed() => match changed {
                     Ok(()) => continue,
-                    Err(_) => return tally, // The run was aborted.
+                    Err(_) => return results, // The run was aborted.
                 },
                 () = &mut ended, if end.is_some() => {
-                    missing(&mut tally, position, end);
-                    return tally;
+                    missing(&mut results, position, end);
+                    return results;
                 }
             };
             match batch {
                 Ok(Some(batch)) => {
                     position = Some(batch.next_offset());
-                    if let Err(error) = counter.count(batch, &mut tally) {
-                        tally.error(error);
+                    if let Err(error) = counter.count(batch, &mut results) {
+                        results.error(error);
                     }
                 }
                 Ok(None) => {
-                    tally.error("the broker ended a stream before all records were read");
-                    missing(&mut tally, position, end);
-                    return tally;
+                    results.error("the broker ended a stream before all records were read");
+                    missing(&mut results, position, end);
+                    return results;
                 }
                 Err(error) => {
                     let since =
                         context.clock.now().as_secs_f64() - context.window.from.as_secs_f64();
-                    tally.lost.broken_at = Some(since);
-                    tally.error(error);
-                    missing(&mut tally, position, end);
-                    return tally;
+                    results.lost.broken_at = Some(since);
+                    results.error(error);
+                    missing(&mut results, position, end);
+                    return results;
                 }
             }
         }
@@ -178,25 +180,25 @@ impl Reader {
 }
 
 /// Counts the unread records before `end` as undelivered.
-fn missing(tally: &mut Tally, position: Option<Offset>, end: Option<Offset>) {
+fn missing(results: &mut ClientResults, position: Option<Offset>, end: Option<Offset>) {
     if let Some(end) = end {
         let position = position.unwrap_or_default();
-        tally.lost.undelivered += end.0.saturating_sub(position.0);
+        results.lost.undelivered += end.0.saturating_sub(position.0);
     }
 }
 
 struct Counter<'a> {
-    look: Inspection,
+    inspection: Inspection,
     context: &'a RunContext,
     scratch: Decompressor,
 }
 
 impl Counter<'_> {
-    fn count(&mut self, batch: Received, tally: &mut Tally) -> Result<(), String> {
+    fn count(&mut self, batch: Received, results: &mut ClientResults) -> Result<(), String> {
         let now = self.context.clock.now();
         let records = batch.records();
         let size = self.context.load.record_size;
-        let track = &mut tally.delivered;
+        let track = &mut results.delivered;
         let mut counted = 0;
         let mut count = |due: Duration, records, bytes, latency| {
             if self.context.window.counts(due) {
@@ -208,7 +210,7 @@ impl Counter<'_> {
                 counted += records;
             }
         };
-        match self.look {
+        match self.inspection {
             Inspection::Count if size.is_fixed() => {
                 count(now, records, records * size.mean(), None)
             }

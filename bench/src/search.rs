@@ -140,11 +140,11 @@ mod tests {
     #[test]
     fn the_highest_rate_is_found_from_below_and_from_above() {
         for first in [1, 1_000, 90_000, 100_000, 5_000_000] {
-            for most in [7, 1_234, 99_999, 3_000_000] {
-                let (search, rates) = searched(first, |rate, _| rate <= most);
+            for max in [7, 1_234, 99_999, 3_000_000] {
+                let (search, rates) = searched(first, |rate, _| rate <= max);
                 let found = search.highest().expect("some rate passes");
-                assert!(found <= most && f64::from(found) * CLOSE + 1.0 >= f64::from(most));
-                assert!(rates.len() < MAX_STEPS, "{first} to {most}: {rates:?}");
+                assert!(found <= max && f64::from(found) * CLOSE + 1.0 >= f64::from(max));
+                assert!(rates.len() < MAX_STEPS, "{first} to {max}: {rates:?}");
             }
         }
     }

@@ -18,8 +18,8 @@ pub(crate) fn read(path: &Path) -> Result<Secret, String> {
         & OTHERS
         != 0
     {
-        let why = "other users can read or write the file; restrict it with `chmod 600`";
-        return Err(format!("{}: {why}", path.display()));
+        let reason = "other users can read or write the file; restrict it with `chmod 600`";
+        return Err(format!("{}: {reason}", path.display()));
     }
     let bytes = std::fs::read(path).map_err(failed)?;
     Ok(Secret::new(millrace_model::text::to_utf8(bytes)))

@@ -139,9 +139,9 @@ struct Limits {
 impl Limits {
     fn draw(&self, random: &mut fastrand::Rng) -> Shape {
         let (mut sizes, mut bytes) = (Vec::new(), BatchSize::EMPTY);
-        let most = self.records.min(self.lingering) as usize;
+        let max = self.records.min(self.lingering) as usize;
         let mut full = self.records <= self.lingering;
-        while sizes.len() < most {
+        while sizes.len() < max {
             let size = random.usize(self.sizes.from..=self.sizes.to);
             if !sizes.is_empty() && bytes.with(None, size).exceeds(self.bytes) {
                 full = true;

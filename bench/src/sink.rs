@@ -101,13 +101,13 @@ impl Sink {
         let mut frames = Frames::default();
         loop {
             let frame = frames.next(&mut stream, "a client").await?;
-            let (version, correlation, answer) = match decode_request(frame) {
+            let (version, correlation, response) = match decode_request(frame) {
                 Ok((header, Request::ApiVersions(_))) => {
-                    let answer = offered(ErrorCode::None).into();
-                    (header.version, header.correlation_id, answer)
+                    let response = offered(ErrorCode::None).into();
+                    (header.version, header.correlation_id, response)
                 }
-                Ok((header, request)) => match self.answer(request).await {
-                    Some(answer) => (header.version, header.correlation_id, answer),
+                Ok((header, request)) => match self.respond(request).await {
+                    Some(response) => (header.version, header.correlation_id, response),
                     None => continue,
                 },
                 Err(RequestError::UnsupportedVersion {
@@ -115,38 +115,38 @@ impl Sink {
                     correlation_id,
                     ..
                 }) => {
-                    let answer = offered(ErrorCode::UnsupportedVersion).into();
-                    (0, correlation_id, answer)
+                    let response = offered(ErrorCode::UnsupportedVersion).into();
+                    (0, correlation_id, response)
                 }
                 Err(_) => return Err(KafkaError::Protocol("unsupported request")),
             };
-            let mut rope = Rope::from(encode_response(version, correlation, &answer)?);
+            let mut rope = Rope::from(encode_response(version, correlation, &response)?);
             stream.write_all_buf(&mut rope).await.map_err(failed)?;
         }
     }
 
     /// Handles a request and returns its response, if it expects one.
-    async fn answer(&self, request: Request) -> Option<Response> {
+    async fn respond(&self, request: Request) -> Option<Response> {
         Some(match request {
             Request::Produce(request) => {
-                let answered = request.acks != 0;
+                let responded = request.acks != 0;
                 self.delay().await;
-                let answer = self.produce(request);
-                return answered.then(|| answer.into());
+                let response = self.produce(request);
+                return responded.then(|| response.into());
             }
             Request::Fetch(request) => {
-                let answer = self.fetch(&request);
-                if answer.1 == 0 {
+                let response = self.fetch(&request);
+                if response.1 == 0 {
                     let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
                     tokio::time::sleep(Duration::from_millis(wait)).await;
                 }
-                answer.0.into()
+                response.0.into()
             }
             Request::ListOffsets(request) => self.list_offsets(request).into(),
             Request::Metadata(request) => self.metadata(request).into(),
             Request::CreateTopics(request) => {
                 let topics = request.topics.into_iter().map(|topic| {
-                    self.make(&topic.name, topic.num_partitions);
+                    self.create(&topic.name, topic.num_partitions);
                     CreatableTopicResult {
                         topic_id: id(&topic.name),
                         name: topic.name,
@@ -265,11 +265,11 @@ impl Sink {
                 ..FetchableTopicResponse::default()
             }
         });
-        let answer = FetchResponse {
+        let response = FetchResponse {
             responses: topics.collect(),
             ..FetchResponse::default()
         };
-        (answer, bytes)
+        (response, bytes)
     }
 
     fn list_offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
@@ -343,10 +343,10 @@ impl Sink {
         }
     }
 
-    fn make(&self, name: &str, partitions: i32) {
+    fn create(&self, name: &str, partitions: i32) {
         let partitions = usize::try_from(partitions).unwrap_or(1).max(1);
-        let made = vec![Partition::default(); partitions];
-        self.topics(|topics| topics.insert(name.to_owned(), made));
+        let created = vec![Partition::default(); partitions];
+        self.topics(|topics| topics.insert(name.to_owned(), created));
     }
 
     fn partition<T>(

@@ -16,7 +16,7 @@ use crate::measure::Step;
 const ODDS: f64 = 1.1;
 
 /// Timeout for reading the histograms, in case the broker has died.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The histograms of each broker, or `None` for one that did not respond.
 type Readings = BTreeMap<i64, Option<Document>>;
@@ -42,13 +42,13 @@ impl Probe {
     /// Reads each broker separately, so that one that fails or restarts can be left out exactly.
     async fn read(&self) -> Option<Readings> {
         let client = self.0.as_ref()?;
-        let metadata = tokio::time::timeout(ANSWER_TIMEOUT, client.metadata(Some(&[]))).await;
+        let metadata = tokio::time::timeout(RESPONSE_TIMEOUT, client.metadata(Some(&[]))).await;
         let mut readings = JoinSet::new();
         for broker in metadata.ok()?.ok()?.brokers {
             let client = client.clone();
             readings.spawn(async move {
                 let json = tokio::time::timeout(
-                    ANSWER_TIMEOUT,
+                    RESPONSE_TIMEOUT,
                     client.observe_at(broker.id, "/hist?format=json"),
                 )
                 .await;

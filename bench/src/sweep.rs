@@ -48,7 +48,7 @@ pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
             p50_us: report.latency().map(|latency| latency.p50_us),
             p99_us: report.latency().map(|latency| latency.p99_us),
             p99_9_us: report.latency().map(|latency| latency.p99_9_us),
-            sustained: report.is_sound(),
+            sustained: report.is_successful(),
         };
         eprintln!("{point}");
         let has_failed = !report.errors.is_empty() || report.lost.missing > 0;

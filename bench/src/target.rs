@@ -14,7 +14,7 @@ use crate::endpoint::{Address, Endpoint};
 use crate::follow::{self, FollowingFrames};
 use crate::kafka::Cluster;
 use crate::options::{AcksOption, Connections, Load, StartFrom};
-use crate::payload::{BatchMaker, Form, Pool};
+use crate::payload::{BatchFactory, Form, Pool};
 use crate::stages::Probe;
 use crate::transport::{Acknowledgements, BatchReceiver, BatchSender};
 use crate::usage::{BrokerProcess, Meter};
@@ -60,11 +60,11 @@ impl BenchTopics {
 
     /// Returns the partitions of client `index` out of `clients`: one each, or round-robin if there
     /// are fewer clients.
-    pub(crate) fn places_of(&self, index: usize, clients: usize) -> Vec<PartitionIndex> {
-        let places = self.places().count();
-        match clients >= places {
-            true => vec![PartitionIndex(index % places)],
-            false => (index..places)
+    pub(crate) fn partitions_of(&self, index: usize, clients: usize) -> Vec<PartitionIndex> {
+        let partitions = self.places().count();
+        match clients >= partitions {
+            true => vec![PartitionIndex(index % partitions)],
+            false => (index..partitions)
                 .step_by(clients)
                 .map(PartitionIndex)
                 .collect(),
@@ -80,20 +80,20 @@ impl BenchTopics {
         &self.topics[0].0
     }
 
-    fn partition(&self, place: PartitionIndex) -> PartitionId {
+    fn partition(&self, partition_index: PartitionIndex) -> PartitionId {
         // Topics are interleaved, so that a few clients reach many topics.
-        let partition = place.0 / self.topics.len();
+        let partition = partition_index.0 / self.topics.len();
         PartitionId(u32::try_from(partition).expect("the index is below the partition count"))
     }
 
-    fn name(&self, place: PartitionIndex) -> &str {
-        &self.topics[place.0 % self.topics.len()].0
+    fn name(&self, partition_index: PartitionIndex) -> &str {
+        &self.topics[partition_index.0 % self.topics.len()].0
     }
 
-    fn log(&self, place: PartitionIndex) -> LogId {
+    fn log(&self, partition_index: PartitionIndex) -> LogId {
         LogId {
-            topic: self.topics[place.0 % self.topics.len()].1,
-            partition: self.partition(place),
+            topic: self.topics[partition_index.0 % self.topics.len()].1,
+            partition: self.partition(partition_index),
         }
     }
 }
@@ -150,8 +150,8 @@ impl Target {
     /// The broker is not embedded, does not stop cleanly or fails to start.
     pub(crate) async fn restart(&mut self, load: &Load) -> Result<(), BenchError> {
         let Some(embedded) = self.embedded.take() else {
-            let why = "only an embedded broker can be restarted";
-            return Err(BenchError::Options(why.to_owned()));
+            let reason = "only an embedded broker can be restarted";
+            return Err(BenchError::Options(reason.to_owned()));
         };
         if let BrokerClients::Quic(clients) = &mut self.broker {
             close_clients(std::mem::take(clients)).await;
@@ -206,13 +206,13 @@ impl Target {
                 BrokerClients::Quic(clients) => {
                     let replicas = replicas.map(NonZeroU8::get);
                     let client = &clients[0];
-                    let made = client.create_replicated_topic(
+                    let created = client.create_replicated_topic(
                         &name,
                         Some(partitions),
                         replicas,
                         &settings,
                     );
-                    made.await?
+                    created.await?
                 }
                 BrokerClients::Kafka(cluster) => {
                     cluster
@@ -336,16 +336,16 @@ impl Target {
     pub(crate) fn batch_maker(
         &self,
         topics: &BenchTopics,
-        place: PartitionIndex,
+        partition_index: PartitionIndex,
         load: &Load,
         pool: &Pool,
         seed: u64,
-    ) -> BatchMaker {
+    ) -> BatchFactory {
         let form = match self.broker {
-            BrokerClients::Quic(_) => Form::Frame(topics.log(place)),
+            BrokerClients::Quic(_) => Form::Frame(topics.log(partition_index)),
             BrokerClients::Kafka(_) => Form::Bare,
         };
-        BatchMaker::new(form, load, pool.clone(), seed)
+        BatchFactory::new(form, load, pool.clone(), seed)
     }
 
     /// Opens a producer's stream to a partition.
@@ -355,7 +355,7 @@ impl Target {
     pub(crate) async fn producer(
         &self,
         topics: &BenchTopics,
-        place: PartitionIndex,
+        partition_index: PartitionIndex,
         role: ClientRole,
         load: &Load,
         acks: AcksOption,
@@ -363,14 +363,14 @@ impl Target {
         Ok(match &self.broker {
             BrokerClients::Quic(clients) => {
                 let client = &clients[role.number(load) % clients.len()];
-                let log = topics.log(place);
+                let log = topics.log(partition_index);
                 let (sender, acks) = follow::produce(client, log, acks.into()).await?;
                 (BatchSender::Quic(sender), Acknowledgements::Quic(acks))
             }
             BrokerClients::Kafka(cluster) => {
-                let partition = topics.partition(place);
+                let partition = topics.partition(partition_index);
                 let (sender, acks) = cluster
-                    .producer(topics.name(place), partition, acks)
+                    .producer(topics.name(partition_index), partition, acks)
                     .await?;
                 (BatchSender::Kafka(sender), Acknowledgements::Kafka(acks))
             }
@@ -384,7 +384,7 @@ impl Target {
     pub(crate) async fn consumer(
         &self,
         topics: &BenchTopics,
-        place: PartitionIndex,
+        partition_index: PartitionIndex,
         role: ClientRole,
         load: &Load,
         from: StartFrom,
@@ -392,11 +392,14 @@ impl Target {
         Ok(match &self.broker {
             BrokerClients::Quic(clients) => {
                 let client = &clients[role.number(load) % clients.len()];
-                let log = topics.log(place);
+                let log = topics.log(partition_index);
                 BatchReceiver::Quic(FollowingFrames::open(client, log, from.into()).await?)
             }
             BrokerClients::Kafka(cluster) => {
-                let (name, partition) = (topics.name(place), topics.partition(place));
+                let (name, partition) = (
+                    topics.name(partition_index),
+                    topics.partition(partition_index),
+                );
                 let position = match from {
                     StartFrom::Beginning => Offset::ZERO,
                     StartFrom::Tail => cluster.end(name, partition).await?,
@@ -414,16 +417,16 @@ impl Target {
     pub(crate) async fn end(
         &self,
         topics: &BenchTopics,
-        place: PartitionIndex,
+        partition_index: PartitionIndex,
     ) -> Result<Offset, BenchError> {
         Ok(match &self.broker {
             BrokerClients::Quic(clients) => {
-                let end = clients[0].list_offset(topics.log(place), OffsetSpec::Latest);
+                let end = clients[0].list_offset(topics.log(partition_index), OffsetSpec::Latest);
                 end.await?.offset
             }
             BrokerClients::Kafka(cluster) => {
-                let partition = topics.partition(place);
-                cluster.end(topics.name(place), partition).await?
+                let partition = topics.partition(partition_index);
+                cluster.end(topics.name(partition_index), partition).await?
             }
         })
     }
@@ -540,8 +543,8 @@ mod tests {
         for (clients, of, partitions) in [(1, 3, 5), (4, 3, 5), (15, 3, 5), (40, 3, 5), (7, 1, 1)] {
             let topics = topics(of, partitions);
             let mut logs: Vec<LogId> = (0..clients)
-                .flat_map(|index| topics.places_of(index, clients))
-                .map(|place| topics.log(place))
+                .flat_map(|index| topics.partitions_of(index, clients))
+                .map(|partition_index| topics.log(partition_index))
                 .collect();
             logs.sort();
             let reached = logs.len();

@@ -145,8 +145,8 @@ impl Bench<'_> {
         producer: &mut TransactionalProducer,
         time: Duration,
     ) -> Result<(f64, Latencies), BenchError> {
-        let (began, mut bytes, mut commits) = (Instant::now(), 0, Latencies::default());
-        while began.elapsed() < time {
+        let (started_at, mut bytes, mut commits) = (Instant::now(), 0, Latencies::default());
+        while started_at.elapsed() < time {
             let open = Instant::now();
             let mut transaction = producer.begin().await.map_err(ClientError::from)?;
             loop {
@@ -161,18 +161,18 @@ impl Bench<'_> {
             transaction.commit().await.map_err(ClientError::from)?;
             commits.record(sent_at.elapsed());
         }
-        Ok((rate(bytes, began.elapsed()), commits))
+        Ok((rate(bytes, started_at.elapsed()), commits))
     }
 
     async fn plainly(&self, producer: &Producer, time: Duration) -> Result<f64, BenchError> {
-        let (began, mut bytes) = (Instant::now(), 0);
-        while began.elapsed() < time {
+        let (started_at, mut bytes) = (Instant::now(), 0);
+        while started_at.elapsed() < time {
             let record = self.records.next();
             bytes += len(&record);
             producer.send(record).await?;
         }
         producer.flush().await;
-        Ok(rate(bytes, began.elapsed()))
+        Ok(rate(bytes, started_at.elapsed()))
     }
 
     async fn single_commits(
@@ -180,8 +180,8 @@ impl Bench<'_> {
         producer: &mut TransactionalProducer,
         time: Duration,
     ) -> Result<Latencies, BenchError> {
-        let (began, mut commits) = (Instant::now(), Latencies::default());
-        while began.elapsed() < time {
+        let (started_at, mut commits) = (Instant::now(), Latencies::default());
+        while started_at.elapsed() < time {
             let mut transaction = producer.begin().await.map_err(ClientError::from)?;
             transaction
                 .send(self.topic, self.records.next())
@@ -199,8 +199,8 @@ impl Bench<'_> {
         producer: &Producer,
         time: Duration,
     ) -> Result<Latencies, BenchError> {
-        let (began, mut records) = (Instant::now(), Latencies::default());
-        while began.elapsed() < time {
+        let (started_at, mut records) = (Instant::now(), Latencies::default());
+        while started_at.elapsed() < time {
             let sent = Instant::now();
             producer.send(self.records.next()).await?.await?;
             records.record(sent.elapsed());

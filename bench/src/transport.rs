@@ -124,9 +124,9 @@ impl Received {
                 RecordBatch::check(&bytes).map_err(|error| error.to_string())?
             }
         };
-        let why = |error: BatchError| error.to_string();
-        for record in batch.records(scratch, BATCH_LIMIT).map_err(why)? {
-            let value = record.map_err(why)?.value.unwrap_or_default();
+        let reason = |error: BatchError| error.to_string();
+        for record in batch.records(scratch, BATCH_LIMIT).map_err(reason)? {
+            let value = record.map_err(reason)?.value.unwrap_or_default();
             if read(value).is_break() {
                 break;
             }

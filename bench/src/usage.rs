@@ -133,7 +133,7 @@ impl Meter {
                         ..usage(&before, &last)
                     });
                 }
-                marks.see(last);
+                marks.record_reading(last);
             }
         });
         Metering { end, reading }
@@ -194,7 +194,7 @@ impl IntervalReadings {
     }
 
     /// Keeps the reading if a full interval has passed since the last one kept.
-    fn see(&mut self, reading: Reading) {
+    fn record_reading(&mut self, reading: Reading) {
         if reading.at - self.newest().at < self.width {
             return;
         }
@@ -501,7 +501,7 @@ mod tests {
             let stolen = Duration::from_secs(u64::from(quarter > 4));
             let mut read = reading(at(quarter * 250), quarter, 0, quarter);
             read.machine.stolen = stolen;
-            marks.see(read);
+            marks.record_reading(read);
         }
         let mut last = reading(at(2_300), 9, 0, 10);
         last.machine.stolen = Duration::from_secs(1);
@@ -520,7 +520,7 @@ mod tests {
         let start = Instant::now();
         let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
         let read = |second| reading(start + Duration::from_secs(second), second, 0, second);
-        (1..=3_000).for_each(|second| marks.see(read(second)));
+        (1..=3_000).for_each(|second| marks.record_reading(read(second)));
         let series = marks.stretches(read(3_001));
         assert!(series.len() <= MAX_STRETCHES, "{}", series.len());
         let (last, others) = series.split_last().expect("there are some");

@@ -36,14 +36,14 @@ impl Clock {
     }
 
     /// Converts a run time to the time of day.
-    pub(crate) fn wall_time(&self, moment: Duration) -> SystemTime {
-        SystemTime::now() + moment - self.now()
+    pub(crate) fn wall_time(&self, time: Duration) -> SystemTime {
+        SystemTime::now() + time - self.now()
     }
 
     /// Converts a run time to an `Instant`.
     #[must_use]
-    pub fn at(&self, moment: Duration) -> Instant {
-        self.epoch + moment
+    pub fn at(&self, time: Duration) -> Instant {
+        self.epoch + time
     }
 }
 

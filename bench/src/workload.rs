@@ -63,7 +63,7 @@ impl Workload {
             }
             workload.load.check(workload.kind)
         });
-        applied.map_err(|why| format!("{}: {why}", path.display()))?;
+        applied.map_err(|reason| format!("{}: {reason}", path.display()))?;
         Ok(workload)
     }
 

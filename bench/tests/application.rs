@@ -202,10 +202,10 @@ fn workers_are_authenticated_aggregated_and_monitored() {
         first.address("worker"),
         second.address("worker")
     );
-    let refused = spawn(&format!("produce {load} {}", other.path().display()))
+    let rejected = spawn(&format!("produce {load} {}", other.path().display()))
         .wait_with_output()
         .unwrap();
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("authentication failed"));
+    assert!(String::from_utf8_lossy(&rejected.stderr).contains("authentication failed"));
 
     let load = format!("{load} {}", secret.path().display());
     let whole = complete(&format!("e2e {load} --consumers 2 --count 200"));
@@ -235,7 +235,7 @@ fn workers_are_authenticated_aggregated_and_monitored() {
     drop(second);
     let partial = report(run);
     assert!(
-        !partial.is_sound() && partial.to_string().contains(&caveat),
+        !partial.is_successful() && partial.to_string().contains(&caveat),
         "{partial}"
     );
 }

@@ -105,9 +105,9 @@ async fn sent_records_are_delivered() {
     let load = load("e2e", listening().await, more);
     let measured = e2e::run(&load).await.unwrap();
     without_errors(&measured);
-    let tally = &measured.tally;
-    assert_eq!(tally.acked.records, 60);
-    assert!(tally.delivered.records > 0);
+    let results = &measured.tally;
+    assert_eq!(results.acked.records, 60);
+    assert!(results.delivered.records > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,8 +18,8 @@ fn bench(line: &str) -> std::process::Output {
 
 fn report(line: &str) -> Value {
     let done = bench(line);
-    let why = String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success(), "{line}: {why}");
+    let reason = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{line}: {reason}");
     serde_json::from_slice(&done.stdout).unwrap()
 }
 
@@ -64,15 +64,15 @@ fn limits_are_not_measured_by_default() {
 #[test]
 fn a_remote_broker_needs_a_directory() {
     let done = bench("produce --broker 127.0.0.1:1 --limits");
-    let why = String::from_utf8_lossy(&done.stderr);
+    let reason = String::from_utf8_lossy(&done.stderr);
     assert!(
-        !done.status.success() && why.contains("--limits-dir"),
-        "{why}"
+        !done.status.success() && reason.contains("--limits-dir"),
+        "{reason}"
     );
     let done = bench("produce --kafka 127.0.0.1:1 --limits");
-    let why = String::from_utf8_lossy(&done.stderr);
+    let reason = String::from_utf8_lossy(&done.stderr);
     assert!(
-        !done.status.success() && why.contains("--limits-dir"),
-        "{why}"
+        !done.status.success() && reason.contains("--limits-dir"),
+        "{reason}"
     );
 }

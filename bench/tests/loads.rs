@@ -45,15 +45,15 @@ async fn clients_spread_over_topics_partitions_and_connections() {
              --in-flight 32"
         );
         let (measured, _) = measured(&line).await;
-        let tally = measured.tally;
+        let results = measured.tally;
         // If the rate is not divisible by the number of producers, each may send one extra record.
-        let acked = tally.acked.records;
+        let acked = results.acked.records;
         assert!((180..187).contains(&acked), "{clients}: {acked}");
         assert_eq!(
-            tally.delivered.records, acked,
+            results.delivered.records, acked,
             "{clients}: each arrives once"
         );
-        assert!(tally.lost.is_none());
+        assert!(results.lost.is_none());
     }
 }
 
@@ -77,15 +77,15 @@ async fn sizes_of_a_range_are_counted_byte_by_byte() {
              --in-flight 32"
         );
         let (measured, _) = measured(&line).await;
-        let tally = measured.tally;
+        let results = measured.tally;
         assert!(
-            tally.acked.records >= 290,
+            results.acked.records >= 290,
             "{more}: {}",
-            tally.acked.records
+            results.acked.records
         );
-        assert_eq!(tally.delivered.records, tally.acked.records, "{more}");
+        assert_eq!(results.delivered.records, results.acked.records, "{more}");
         // Records are counted individually, so the bytes at the window's edge are prorated.
-        let off = tally.delivered.bytes.abs_diff(tally.acked.bytes);
+        let off = results.delivered.bytes.abs_diff(results.acked.bytes);
         assert!(off <= 2_500, "{more}: {off}");
     }
 }
@@ -98,7 +98,7 @@ async fn a_count_ends_the_run() {
     .await;
     // 334, 333 and 333, each rounded up to whole batches.
     assert_eq!(measured.tally.acked.records, 1_020);
-    assert!(report.seconds > 0.0 && report.is_sound(), "{report}");
+    assert!(report.seconds > 0.0 && report.is_successful(), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,7 +109,7 @@ async fn a_filled_topic_is_read_back_warm_and_cold() {
         ))
         .await;
         assert_eq!(measured.tally.delivered.records, 3 * 50 * 7, "{cold}");
-        assert!(report.is_sound(), "{report}");
+        assert!(report.is_successful(), "{report}");
     }
     let (measured, _) = measured("consume --count 1000 --partitions 3 --batch 10").await;
     assert_eq!(measured.tally.delivered.records, 1_020);

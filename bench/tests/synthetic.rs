@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use millrace_bench::flow::Flow;
-use millrace_bench::measure::Tally;
+use millrace_bench::measure::ClientResults;
 use millrace_bench::options::{Load, Mode, Options, Stall};
-use millrace_bench::pace::{Parcel, Supply};
+use millrace_bench::pace::{ScheduledBatch, Supply};
 use millrace_bench::produce;
 use millrace_bench::shape::Shapes;
 use millrace_bench::sink::{self, Delays};
@@ -55,7 +55,7 @@ impl Server {
     }
 
     /// Returns the response time of a batch that arrives now.
-    fn answers(&mut self, now: Duration) -> Duration {
+    fn response_time(&mut self, now: Duration) -> Duration {
         let mut begin = now.max(self.free);
         let mut done = begin + self.each;
         if let Some(Stall { after, length }) = self.stall {
@@ -73,41 +73,41 @@ impl Server {
 
 /// Measures one producer against this server, using `supply` and `flow` and advancing the clock
 /// from event to event.
-fn measured(load: &Load, mut server: Server) -> Tally {
+fn measured(load: &Load, mut server: Server) -> ClientResults {
     let window = Window::new(load);
     let shapes = Arc::new(Shapes::new(load, 1));
     let mut supply = Supply::new(load, window, shapes, 0);
     let mut flow = Flow::new(window, load.in_flight(), 1);
-    let mut answers = VecDeque::new();
+    let mut responses = VecDeque::new();
     let mut now = Duration::ZERO;
     let open_loop = supply.is_open_loop();
-    let mut coming: Option<Parcel> = None;
+    let mut coming: Option<ScheduledBatch> = None;
     let mut over = false;
     loop {
-        while answers.front().is_some_and(|at| *at <= now) {
-            answers.pop_front();
-            flow.answered(0, now, ErrorCode::None).unwrap();
+        while responses.front().is_some_and(|at| *at <= now) {
+            responses.pop_front();
+            flow.handle_response(0, now, ErrorCode::None).unwrap();
         }
         loop {
             if coming.is_none() && !over && (open_loop || flow.has_room()) {
                 coming = supply.next_at(now);
                 over = coming.is_none();
             }
-            match coming.take_if(|parcel| parcel.ready <= now) {
-                Some(parcel) => flow.offer(parcel),
+            match coming.take_if(|batch| batch.ready <= now) {
+                Some(batch) => flow.offer(batch),
                 None => break,
             }
             while flow.send_next().is_some() {
-                answers.push_back(server.answers(now));
+                responses.push_back(server.response_time(now));
             }
         }
         while flow.send_next().is_some() {
-            answers.push_back(server.answers(now));
+            responses.push_back(server.response_time(now));
         }
-        let events = coming.map(|parcel| parcel.ready).into_iter();
-        match events.chain(answers.front().copied()).min() {
+        let events = coming.map(|batch| batch.ready).into_iter();
+        match events.chain(responses.front().copied()).min() {
             Some(at) => now = at,
-            None => return flow.into_tally(),
+            None => return flow.into_results(),
         }
     }
 }
@@ -119,7 +119,7 @@ fn truth(line: &Load, mut server: Server) -> Vec<Duration> {
     let end = line.warm_up() + line.duration();
     let all = (0..).map(due).take_while(|due| *due < end);
     let mut latencies: Vec<Duration> = all
-        .map(|due| (due, server.answers(due) - due))
+        .map(|due| (due, server.response_time(due) - due))
         .filter(|(due, _)| *due >= line.warm_up())
         .map(|(_, latency)| latency)
         .collect();
@@ -133,8 +133,8 @@ fn quantile(sorted: &[Duration], quantile: f64) -> Duration {
 }
 
 /// Asserts that each quantile matches the true value.
-fn reproduces(tally: &Tally, truth: &[Duration]) {
-    let latencies = &tally.acked.latencies;
+fn reproduces(results: &ClientResults, truth: &[Duration]) {
+    let latencies = &results.acked.latencies;
     assert_eq!(latencies.count(), truth.len() as u64);
     assert_eq!(
         latencies.max(),
@@ -162,22 +162,22 @@ const OPEN: &str = "produce --rate 1000 --duration 10s --warm-up 1s --in-flight 
 fn a_constant_delay_is_reproduced() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, None);
-    let tally = measured(&load, server());
-    reproduces(&tally, &truth(&load, server()));
-    assert_eq!(tally.acked.latencies.quantile(0.5).as_micros(), 500);
-    assert_eq!(tally.acked.records, 10_000);
+    let results = measured(&load, server());
+    reproduces(&results, &truth(&load, server()));
+    assert_eq!(results.acked.latencies.quantile(0.5).as_micros(), 500);
+    assert_eq!(results.acked.records, 10_000);
 }
 
 #[test]
 fn an_open_loop_measures_a_one_second_stall() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, STALL);
-    let tally = measured(&load, server());
-    reproduces(&tally, &truth(&load, server()));
+    let results = measured(&load, server());
+    reproduces(&results, &truth(&load, server()));
     // A thousand batches were due during the stall, and a thousand while the server catches up.
-    let p95 = tally.acked.latencies.quantile(0.95);
+    let p95 = results.acked.latencies.quantile(0.95);
     assert!(p95 > 400 * MILLI, "{p95:?}");
-    assert!(tally.lost.is_none() && tally.errors.is_empty());
+    assert!(results.lost.is_none() && results.errors.is_empty());
 }
 
 #[test]
@@ -193,9 +193,12 @@ fn a_closed_loop_underreports_a_stall() {
     let closed = load("produce --duration 10s --warm-up 1s");
     let server = || Server::new(MILLI / 2, STALL);
     let expected = truth(&open, server());
-    let tally = measured(&closed, server());
+    let results = measured(&closed, server());
     for at in [0.9, 0.95, 0.99, 0.999] {
-        let (found, expected) = (tally.acked.latencies.quantile(at), quantile(&expected, at));
+        let (found, expected) = (
+            results.acked.latencies.quantile(at),
+            quantile(&expected, at),
+        );
         if expected > MILLI {
             assert!(
                 found * 100 < expected,
@@ -204,11 +207,11 @@ fn a_closed_loop_underreports_a_stall() {
         }
     }
     assert!(
-        tally.acked.latencies.quantile(0.999) < MILLI,
+        results.acked.latencies.quantile(0.999) < MILLI,
         "coordinated omission"
     );
     assert!(
-        tally.acked.latencies.max() > 1000 * MILLI,
+        results.acked.latencies.max() > 1000 * MILLI,
         "it met the stall once"
     );
 }
@@ -217,8 +220,8 @@ fn a_closed_loop_underreports_a_stall() {
 fn lingering_records_are_measured_from_their_scheduled_time() {
     let line =
         "produce --rate 1000 --duration 10s --warm-up 0s --in-flight 16 --batch 100 --linger 4ms";
-    let tally = measured(&load(line), Server::new(MILLI, None));
-    let latencies = &tally.acked.latencies;
+    let results = measured(&load(line), Server::new(MILLI, None));
+    let latencies = &results.acked.latencies;
     assert_eq!(latencies.count(), 10_000, "each of them");
     // Five records are due in four milliseconds: the first waits for all of them, the last for none.
     let expected: Vec<Duration> = (1..=5).map(|more| more * MILLI).collect();
@@ -235,18 +238,18 @@ fn lingering_records_are_measured_from_their_scheduled_time() {
 fn overload_reports_the_achieved_rate_and_a_growing_queue() {
     let load = load("produce --rate 4000 --duration 10s --warm-up 0s --in-flight 16");
     let server = || Server::new(MILLI / 2, None);
-    let tally = measured(&load, server());
-    reproduces(&tally, &truth(&load, server()));
+    let results = measured(&load, server());
+    reproduces(&results, &truth(&load, server()));
     // At twice the capacity, the last batch is due at 10 s and acknowledged at 20 s.
-    let wall = Window::new(&load).wall(tally.acked.until).as_secs_f64();
+    let wall = Window::new(&load).wall(results.acked.until).as_secs_f64();
     assert!(
-        (tally.acked.records as f64 / wall - 2_000.0).abs() < 1.0,
+        (results.acked.records as f64 / wall - 2_000.0).abs() < 1.0,
         "{wall}"
     );
 }
 
 /// Measures a sink with a one-second stall over a real socket.
-async fn over_a_socket(line: &str) -> Tally {
+async fn over_a_socket(line: &str) -> ClientResults {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let stall = Stall {

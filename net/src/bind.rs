@@ -73,7 +73,7 @@ impl From<BindError> for io::Error {
 /// # Errors
 /// The port is in use, or a socket call fails.
 pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, BindError> {
-    patiently(|| TcpListener::bind(addr)).map_err(|source| BindError::new(addr, source))
+    retry_bind(|| TcpListener::bind(addr)).map_err(|source| BindError::new(addr, source))
 }
 
 /// A socket with its bound address and the address to report.
@@ -96,7 +96,7 @@ pub(crate) fn bind_widely<S>(
         return bind_exactly(addr, bind, local_addr);
     }
     let every = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
-    let refused = match bind_exactly(every, &bind, &local_addr) {
+    let rejected = match bind_exactly(every, &bind, &local_addr) {
         Ok(bound) => {
             let advertised = SocketAddr::new(addr.ip(), bound.to.port());
             return Ok(Bound {
@@ -107,7 +107,7 @@ pub(crate) fn bind_widely<S>(
         Err(error) => error,
     };
     let bound = bind_exactly(addr, bind, local_addr)?;
-    if refused.kind() == io::ErrorKind::AddrInUse {
+    if rejected.kind() == io::ErrorKind::AddrInUse {
         let port = addr.port();
         tracing::warn!("another process is using [::]:{port}, so this broker listens on IPv4 only");
     }
@@ -120,7 +120,7 @@ pub(crate) fn bind_exactly<S>(
     bind: impl Fn(SocketAddr) -> io::Result<S>,
     local_addr: impl Fn(&S) -> io::Result<SocketAddr>,
 ) -> io::Result<Bound<S>> {
-    let socket = patiently(|| bind(addr))?;
+    let socket = retry_bind(|| bind(addr))?;
     let to = local_addr(&socket)?;
     let advertised = to;
     Ok(Bound {
@@ -143,7 +143,7 @@ pub(crate) fn plain(mut addr: SocketAddr) -> SocketAddr {
 ///
 /// # Errors
 /// The error of the last attempt.
-pub fn patiently<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+pub fn retry_bind<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let started = Instant::now();
     loop {
         match bind() {

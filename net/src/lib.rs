@@ -29,7 +29,7 @@ mod timestamp;
 pub mod tls;
 pub mod transport;
 
-pub use bind::{BindError, bind_tcp, patiently};
+pub use bind::{BindError, bind_tcp, retry_bind};
 pub use endpoint::{
     ConnectionLimits, EndpointCounters, EndpointOptions, ShardEndpoint, TransportLimits,
     client_endpoint, outgoing_endpoint,

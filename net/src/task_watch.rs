@@ -70,14 +70,14 @@ works! {
 
 /// A task's activity: a kind of work and, if applicable, its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Doing {
+pub struct TaskActivity {
     /// The kind.
     pub work: Work,
     /// The log.
     pub log: Option<LogId>,
 }
 
-impl From<Work> for Doing {
+impl From<Work> for TaskActivity {
     fn from(work: Work) -> Self {
         Self { work, log: None }
     }
@@ -86,9 +86,9 @@ impl From<Work> for Doing {
 impl Work {
     /// Associates this kind of work with a log.
     #[must_use]
-    pub fn on(self, log: LogId) -> Doing {
+    pub fn on(self, log: LogId) -> TaskActivity {
         let (work, log) = (self, Some(log));
-        Doing { work, log }
+        TaskActivity { work, log }
     }
 }
 
@@ -131,7 +131,7 @@ impl TaskWatch {
     /// Returns the running task's activity. The result is valid only if the turn is the same before
     /// and after the call.
     #[must_use]
-    pub fn doing(&self) -> Doing {
+    pub fn current_activity(&self) -> TaskActivity {
         self.shown().into()
     }
 
@@ -168,35 +168,35 @@ impl TaskWatch {
         }
     }
 
-    fn enter(&self, shown: EncodedActivity) -> Entered {
+    fn enter(&self, shown: EncodedActivity) -> SavedActivity {
         let turn = self.turn.load(Relaxed);
         if turn % 2 == 1 {
             let outer = self.shown();
             self.set(shown);
-            return Entered::Inside(outer);
+            return SavedActivity::Inside(outer);
         }
         self.set(shown);
         self.turn.store(turn + 1, Release);
-        Entered::First(turn + 2)
+        SavedActivity::First(turn + 2)
     }
 
-    fn leave(&self, entered: Entered) {
+    fn leave(&self, entered: SavedActivity) {
         match entered {
-            Entered::First(next) => self.turn.store(next, Release),
-            Entered::Inside(outer) => self.set(outer),
+            SavedActivity::First(next) => self.turn.store(next, Release),
+            SavedActivity::Inside(outer) => self.set(outer),
         }
     }
 }
 
 /// The state to restore when a poll ends.
-enum Entered {
+enum SavedActivity {
     /// A top-level poll, with the turn to store afterwards.
     First(u64),
     /// A nested poll, with the outer task's activity.
     Inside(EncodedActivity),
 }
 
-/// [`Doing`] in the form that the task watch stores.
+/// [`TaskActivity`] in the form that the task watch stores.
 #[derive(Clone, Copy, Debug)]
 struct EncodedActivity {
     work: u8,
@@ -204,8 +204,8 @@ struct EncodedActivity {
     topic: [u64; 2],
 }
 
-impl From<Doing> for EncodedActivity {
-    fn from(Doing { work, log }: Doing) -> Self {
+impl From<TaskActivity> for EncodedActivity {
+    fn from(TaskActivity { work, log }: TaskActivity) -> Self {
         let log = log.unwrap_or(LogId {
             topic: TopicId([0; 16]),
             partition: PartitionId(NO_PARTITION),
@@ -220,7 +220,7 @@ impl From<Doing> for EncodedActivity {
     }
 }
 
-impl From<EncodedActivity> for Doing {
+impl From<EncodedActivity> for TaskActivity {
     fn from(shown: EncodedActivity) -> Self {
         let log = (shown.partition != NO_PARTITION).then(|| {
             let mut topic = [0; 16];
@@ -247,10 +247,10 @@ pub fn install(task_watch: Arc<TaskWatch>) {
 
 /// Names a task for the current thread's task watch. Without a task watch, the wrapper just polls
 /// the task.
-pub fn named<F: Future>(doing: impl Into<Doing>, task: F) -> Named<F> {
+pub fn named<F: Future>(activity: impl Into<TaskActivity>, task: F) -> Named<F> {
     Named {
         task_watch: TASK_WATCH.with_borrow(Option::clone),
-        shown: EncodedActivity::from(doing.into()),
+        shown: EncodedActivity::from(activity.into()),
         task,
     }
 }
@@ -305,7 +305,7 @@ mod tests {
         let seen = Arc::clone(&task_watch);
         let task = named(Work::Produce.on(LOG), async move {
             assert_eq!(seen.turn(), 1);
-            assert_eq!(seen.doing(), Work::Produce.on(LOG));
+            assert_eq!(seen.current_activity(), Work::Produce.on(LOG));
             yield_now().await;
             assert_eq!(seen.turn(), 3, "another poll is another turn");
         });
@@ -320,10 +320,10 @@ mod tests {
         let seen = Arc::clone(&task_watch);
         block_on(named(Work::Foreground, async {
             named(Work::WriteLog.on(LOG), async {
-                assert_eq!(seen.doing(), Work::WriteLog.on(LOG));
+                assert_eq!(seen.current_activity(), Work::WriteLog.on(LOG));
             })
             .await;
-            assert_eq!(seen.doing(), Work::Foreground.into());
+            assert_eq!(seen.current_activity(), Work::Foreground.into());
             assert_eq!(seen.turn(), 1, "it is one turn");
         }));
         assert_eq!(task_watch.turn(), 2);

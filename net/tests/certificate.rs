@@ -31,13 +31,13 @@ fn a_first_start_that_was_interrupted_is_repeated() {
 #[test]
 fn configured_certificate_files_are_used() {
     let dir = tempfile::tempdir().unwrap();
-    let made = ServerIdentity::in_data_dir(dir.path()).unwrap();
+    let created = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let (cert, key) = (
         dir.path().join("tls/cert.pem"),
         dir.path().join("tls/key.pem"),
     );
     let own = ServerIdentity::from_files(&cert, &key).unwrap();
-    assert_eq!(own.fingerprint(), made.fingerprint());
+    assert_eq!(own.fingerprint(), created.fingerprint());
     assert_eq!(own.certificate(), cert);
 }
 
@@ -89,7 +89,7 @@ fn bad_files_are_reported() {
 #[test]
 fn files_are_read_in_common_encodings() {
     let dir = tempfile::tempdir().unwrap();
-    let made = ServerIdentity::in_data_dir(dir.path()).unwrap();
+    let created = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let read = |name: &str| fs::read_to_string(dir.path().join("tls").join(name)).unwrap();
     let save = |name: &str, bytes: Vec<u8>| {
         let path = dir.path().join(name);
@@ -105,7 +105,7 @@ fn files_are_read_in_common_encodings() {
         let cert = save("cert.pem", encode(&read("cert.pem")));
         let key = save("key.pem", encode(&read("key.pem")));
         let own = ServerIdentity::from_files(&cert, &key).unwrap();
-        assert_eq!(own.fingerprint(), made.fingerprint());
+        assert_eq!(own.fingerprint(), created.fingerprint());
     }
 }
 
@@ -116,11 +116,11 @@ fn an_unusable_key_reports_the_cause() {
     let cert = dir.path().join("tls/cert.pem");
     let other = tempfile::tempdir().unwrap();
     ServerIdentity::in_data_dir(other.path()).unwrap();
-    let refused = |key: &std::path::Path| {
-        let refused = ServerIdentity::from_files(&cert, key);
-        refused.unwrap_err().to_string()
+    let rejected = |key: &std::path::Path| {
+        let rejected = ServerIdentity::from_files(&cert, key);
+        rejected.unwrap_err().to_string()
     };
-    let error = refused(&other.path().join("tls/key.pem"));
+    let error = rejected(&other.path().join("tls/key.pem"));
     assert!(
         error.contains("is not the key of the certificate"),
         "{error}"
@@ -128,5 +128,5 @@ fn an_unusable_key_reports_the_cause() {
     let encrypted = dir.path().join("encrypted.pem");
     let text = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     fs::write(&encrypted, text).unwrap();
-    assert!(refused(&encrypted).contains("the private key is encrypted"));
+    assert!(rejected(&encrypted).contains("the private key is encrypted"));
 }

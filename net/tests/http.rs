@@ -103,30 +103,33 @@ fn read_all(stream: &mut TcpStream) -> String {
 #[test]
 fn pages_are_served() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.call("GET /metrics?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("content-length: 12\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\na_counter 1\n"), "{answer}");
-    let answer = server.call("GET /slow HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.ends_with("\r\n\r\nat last\n"), "{answer}");
-    let answer = server.call("GET /query?x=1&y HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.ends_with("asked for x=1&y\n"), "{answer}");
+    let response = server.call("GET /metrics?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.contains("content-length: 12\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\na_counter 1\n"), "{response}");
+    let response = server.call("GET /slow HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.ends_with("\r\n\r\nat last\n"), "{response}");
+    let response = server.call("GET /query?x=1&y HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.ends_with("asked for x=1&y\n"), "{response}");
     let accept = "accept: text/plain;q=0.5\r\nAccept: */*";
     let request =
         format!("GET /accept HTTP/1.1\r\nhost: a\r\n{accept}\r\nconnection: close\r\n\r\n");
-    let answer = server.call(&request);
-    assert!(answer.ends_with("takes text/plain;q=0.5,*/*\n"), "{answer}");
-    let answer = server.call("GET /long HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.len() > LONG);
+    let response = server.call(&request);
+    assert!(
+        response.ends_with("takes text/plain;q=0.5,*/*\n"),
+        "{response}"
+    );
+    let response = server.call("GET /long HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.len() > LONG);
 }
 
 #[test]
 fn head_has_no_body() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.call("HEAD /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("content-length: 12\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\n"), "{answer}");
+    let response = server.call("HEAD /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.contains("content-length: 12\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\n"), "{response}");
 }
 
 #[test]
@@ -134,22 +137,29 @@ fn one_connection_carries_many_requests() {
     let server = Server::start(HttpLimits::default());
     let request = "GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n";
     let last = "GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-    let answer = server.call(&format!("{}{last}", request.repeat(9)));
-    assert_eq!(answer.matches("HTTP/1.1 200 OK").count(), 10, "{answer}");
+    let response = server.call(&format!("{}{last}", request.repeat(9)));
+    assert_eq!(
+        response.matches("HTTP/1.1 200 OK").count(),
+        10,
+        "{response}"
+    );
 }
 
 #[test]
 fn unsupported_requests_are_rejected() {
     let server = Server::start(HttpLimits::default());
     let end = "host: a\r\nconnection: close\r\n\r\n";
-    let answer = server.call(&format!("GET /elsewhere HTTP/1.1\r\n{end}"));
-    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
+    let response = server.call(&format!("GET /elsewhere HTTP/1.1\r\n{end}"));
+    assert!(response.starts_with("HTTP/1.1 404 "), "{response}");
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH", "NONSENSE"] {
-        let answer = server.call(&format!("{method} /metrics HTTP/1.1\r\n{end}"));
-        assert!(answer.starts_with("HTTP/1.1 405 "), "{method}: {answer}");
+        let response = server.call(&format!("{method} /metrics HTTP/1.1\r\n{end}"));
         assert!(
-            answer.contains("allow: GET, HEAD\r\n"),
-            "{method}: {answer}"
+            response.starts_with("HTTP/1.1 405 "),
+            "{method}: {response}"
+        );
+        assert!(
+            response.contains("allow: GET, HEAD\r\n"),
+            "{method}: {response}"
         );
     }
 }
@@ -161,29 +171,32 @@ fn request_bodies_are_limited_by_path_and_length() {
         let head = format!("host: a\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n");
         server.call(&format!("POST {path} HTTP/1.1\r\n{head}{body}"))
     };
-    let answer = post("/change/echo", 5, "hello");
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    assert!(answer.contains("x-length: told\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\nhello"), "{answer}");
+    let response = post("/change/echo", 5, "hello");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+    assert!(response.contains("x-length: told\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\nhello"), "{response}");
     assert!(post("/metrics", 5, "hello").starts_with("HTTP/1.1 405 "));
-    let answer = post("/change/echo", 1 << 20, "");
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let response = post("/change/echo", 1 << 20, "");
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     // A body without a declared length.
     let chunk = format!("{:x}\r\n{}\r\n0\r\n\r\n", 70_000, "x".repeat(70_000));
     let head = "host: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
-    let answer = server.call(&format!("PATCH /change/echo HTTP/1.1\r\n{head}{chunk}"));
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    let answer = post("/change/echo", 6, "hello");
-    assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
+    let response = server.call(&format!("PATCH /change/echo HTTP/1.1\r\n{head}{chunk}"));
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+    let response = post("/change/echo", 6, "hello");
+    assert!(response.starts_with("HTTP/1.1 408 "), "{response}");
 }
 
 #[test]
 fn a_response_body_can_be_streamed() {
     let server = Server::start(HttpLimits::default());
-    let answer = server.call("GET /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.contains("transfer-encoding: chunked"), "{answer}");
+    let response = server.call("GET /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(
+        response.contains("transfer-encoding: chunked"),
+        "{response}"
+    );
     for piece in ["piece 0\n", "piece 1\n", "piece 2\n"] {
-        assert!(answer.contains(piece), "{answer}");
+        assert!(response.contains(piece), "{response}");
     }
 }
 
@@ -196,26 +209,26 @@ fn bad_requests_are_rejected() {
         "\0\0\0\0",
         "GET / HTTP/9.9\r\n\r\n",
     ] {
-        let answer = server.call(request);
+        let response = server.call(request);
         assert!(
-            answer.is_empty() || answer.starts_with("HTTP/1.1 4"),
-            "{request:?}: {answer}"
+            response.is_empty() || response.starts_with("HTTP/1.1 4"),
+            "{request:?}: {response}"
         );
     }
     let long = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(20_000));
-    let answer = server.call(&long);
+    let response = server.call(&long);
     assert!(
-        answer.is_empty() || answer.starts_with("HTTP/1.1 431 "),
-        "{answer}"
+        response.is_empty() || response.starts_with("HTTP/1.1 431 "),
+        "{response}"
     );
     let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
-    let answer = server.call(&many);
+    let response = server.call(&many);
     assert!(
-        answer.is_empty() || answer.starts_with("HTTP/1.1 431 "),
-        "{answer}"
+        response.is_empty() || response.starts_with("HTTP/1.1 431 "),
+        "{response}"
     );
-    let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
 }
 
 #[test]
@@ -238,8 +251,8 @@ fn a_slow_request_times_out() {
             std::thread::sleep(Duration::from_millis(20));
         }
     });
-    let answer = read_all(&mut reader);
-    assert!(!answer.contains("200 OK"), "{answer}");
+    let response = read_all(&mut reader);
+    assert!(!response.contains("200 OK"), "{response}");
     dribbling.join().unwrap();
 }
 
@@ -268,8 +281,8 @@ fn a_client_that_does_not_read_is_disconnected() {
     stream.write_all(request.as_bytes()).unwrap();
     // The slot is freed for the next client, although this one still does not read.
     eventually_within(support::TIMEOUT, "a free slot", || {
-        let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        answer.contains("200 OK")
+        let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        response.contains("200 OK")
     });
 }
 
@@ -289,11 +302,11 @@ fn only_probes_are_served_over_the_connection_limit() {
         0,
         "the oldest one is closed"
     );
-    let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+    let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     drop(held);
     eventually_within(support::TIMEOUT, "a free slot", || {
-        let answer = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        answer.contains("200 OK")
+        let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        response.contains("200 OK")
     });
 }

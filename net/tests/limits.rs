@@ -55,7 +55,7 @@ fn a_connection_over_the_limit_gets_the_reason() {
         "this shard has reached its limit of 4 connections"
     );
     let counts = broker.counts(0);
-    assert_eq!((counts.accepted, counts.turned_away), (LIMIT as u64, 1));
+    assert_eq!((counts.accepted, counts.rejected), (LIMIT as u64, 1));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use millrace_net::{
     ShardEndpoint, SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
 };
 use millrace_runtime::{Class, spawn};
-use millrace_testkit::certificates::{Authority, Files, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Files, Until};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, ConnectionError};
 
@@ -36,19 +36,19 @@ fn broker(number: u32) -> PeerName {
     }
 }
 
-fn identity(authority: &Authority, name: PeerName) -> PeerIdentity {
-    PeerIdentity::from_files(paths(&authority.broker(name)), name).unwrap()
+fn identity(ca: &CertificateAuthority, name: PeerName) -> PeerIdentity {
+    PeerIdentity::from_files(paths(&ca.broker(name)), name).unwrap()
 }
 
 /// A broker that reports the authenticated peer of each connection.
-struct Called {
+struct StubBroker {
     addr: SocketAddr,
     callers: flume::Receiver<Option<PeerName>>,
     end: flume::Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Called {
+impl StubBroker {
     fn start(identity: ServerIdentity) -> Self {
         let (sender, callers) = flume::unbounded();
         let (end, ended) = flume::bounded(1);
@@ -92,7 +92,7 @@ impl Called {
     }
 }
 
-impl Drop for Called {
+impl Drop for StubBroker {
     fn drop(&mut self) {
         let _ = self.end.send(());
         self.thread.take().unwrap().join().unwrap();
@@ -103,22 +103,25 @@ impl Drop for Called {
 fn call(
     caller: &PeerIdentity,
     addr: SocketAddr,
-    wanted: PeerName,
+    expected: PeerName,
 ) -> Result<Option<PeerName>, ConnectionError> {
     let mut config = ClientConfig::new(caller.client());
     config.transport_config(Arc::new(TransportLimits::peer().to_quinn()));
     support::ClientExecutor::run(move || async move {
         let endpoint = millrace_net::client_endpoint((Ipv4Addr::LOCALHOST, 0).into(), config);
         let endpoint = endpoint.unwrap();
-        let connection = endpoint.connect(addr, &wanted.to_string()).unwrap().await?;
+        let connection = endpoint
+            .connect(addr, &expected.to_string())
+            .unwrap()
+            .await?;
         // A rejected caller sees the error only when it sends data.
         let (mut send, mut receive) = connection.open_bi().await?;
-        let answered = async {
+        let responded = async {
             send.write_all(b"hello").await.ok()?;
             send.finish().ok()?;
             receive.read_to_end(5).await.ok()
         };
-        match answered.await {
+        match responded.await {
             Some(echo) => {
                 assert_eq!(echo, b"hello");
                 let proved = proven_peer(&connection.clone().into());
@@ -138,20 +141,20 @@ fn fault(outcome: Result<Option<PeerName>, ConnectionError>) -> PeerFault {
 
 #[test]
 fn two_brokers_authenticate_each_other() {
-    let authority = Authority::new("ours");
-    let called = Called::start(identity(&authority, broker(2)).server().clone());
-    let proved = call(&identity(&authority, broker(1)), called.addr, broker(2)).unwrap();
+    let ca = CertificateAuthority::new("ours");
+    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
+    let proved = call(&identity(&ca, broker(1)), called.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
     assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
 }
 
 #[test]
 fn a_client_without_a_certificate_is_not_a_peer() {
-    let authority = Authority::new("ours");
-    let files = authority.broker(broker(2));
+    let ca = CertificateAuthority::new("ours");
+    let files = ca.broker(broker(2));
     let server = PeerIdentity::from_files(paths(&files), broker(2)).unwrap();
-    let called = Called::start(server.server().clone());
-    let (addr, trust) = (called.addr, authority.file());
+    let called = StubBroker::start(server.server().clone());
+    let (addr, trust) = (called.addr, ca.file());
     support::ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let connection = endpoint.connect(addr, "localhost").unwrap().await.unwrap();
@@ -164,8 +167,11 @@ fn a_client_without_a_certificate_is_not_a_peer() {
 
 #[test]
 fn a_broker_of_another_ca_is_rejected_by_both_sides() {
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
-    let called = Called::start(identity(&ours, broker(2)).server().clone());
+    let (ours, theirs) = (
+        CertificateAuthority::new("ours"),
+        CertificateAuthority::new("theirs"),
+    );
+    let called = StubBroker::start(identity(&ours, broker(2)).server().clone());
     // The caller does not trust the server.
     let outcome = call(&identity(&theirs, broker(1)), called.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
@@ -177,72 +183,75 @@ fn a_broker_of_another_ca_is_rejected_by_both_sides() {
     let caller = PeerIdentity::from_files(paths(&files), broker(1)).unwrap();
     const UNKNOWN_CA: u8 = 48;
     let outcome = call(&caller, called.addr, broker(2));
-    assert_eq!(fault(outcome), PeerFault::Refused(UNKNOWN_CA));
+    assert_eq!(fault(outcome), PeerFault::Rejected(UNKNOWN_CA));
     assert!(called.callers.try_recv().is_err(), "nobody was let in");
 }
 
 #[test]
 fn a_self_signed_broker_is_not_a_peer() {
-    let authority = Authority::new("ours");
+    let ca = CertificateAuthority::new("ours");
     let alone = tempfile::tempdir().unwrap();
-    let called = Called::start(ServerIdentity::in_data_dir(alone.path()).unwrap());
-    let outcome = call(&identity(&authority, broker(1)), called.addr, broker(2));
+    let called = StubBroker::start(ServerIdentity::in_data_dir(alone.path()).unwrap());
+    let outcome = call(&identity(&ca, broker(1)), called.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
 }
 
 #[test]
 fn a_peer_with_another_broker_or_cluster_id_is_rejected() {
-    let authority = Authority::new("ours");
-    let called = Called::start(identity(&authority, broker(2)).server().clone());
-    let caller = identity(&authority, broker(1));
+    let ca = CertificateAuthority::new("ours");
+    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
+    let caller = identity(&ca, broker(1));
     let other_cluster = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(2)
     };
-    for wanted in [broker(3), other_cluster] {
-        let outcome = call(&caller, called.addr, wanted);
-        assert_eq!(fault(outcome), PeerFault::AnotherBroker, "{wanted}");
+    for expected in [broker(3), other_cluster] {
+        let outcome = call(&caller, called.addr, expected);
+        assert_eq!(fault(outcome), PeerFault::AnotherBroker, "{expected}");
     }
 }
 
 #[test]
 fn a_caller_from_another_cluster_is_identified() {
-    let authority = Authority::new("signs for two");
-    let called = Called::start(identity(&authority, broker(2)).server().clone());
+    let ca = CertificateAuthority::new("signs for two");
+    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
     let foreign = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(1)
     };
-    call(&identity(&authority, foreign), called.addr, broker(2)).unwrap();
+    call(&identity(&ca, foreign), called.addr, broker(2)).unwrap();
     assert_eq!(called.callers.recv().unwrap(), Some(foreign));
 }
 
 #[test]
 fn an_expired_certificate_is_rejected() {
-    let authority = Authority::new("ours");
-    let old = authority.issue(&[broker(2)], Until::LongAgo);
+    let ca = CertificateAuthority::new("ours");
+    let old = ca.issue(&[broker(2)], Until::LongAgo);
     let server = ServerIdentity::from_files(&old.certificate, &old.key).unwrap();
-    let called = Called::start(server);
-    let outcome = call(&identity(&authority, broker(1)), called.addr, broker(2));
+    let called = StubBroker::start(server);
+    let outcome = call(&identity(&ca, broker(1)), called.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::Expired);
 }
 
 #[test]
 fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
-    let refused = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
+    let (ours, theirs) = (
+        CertificateAuthority::new("ours"),
+        CertificateAuthority::new("theirs"),
+    );
+    let rejected = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
     let mut foreign = theirs.broker(broker(1));
     foreign.authority = ours.file();
-    let error = refused(&foreign).to_string();
+    let error = rejected(&foreign).to_string();
     assert!(
         error.contains("UnknownIssuer") && error.contains("millctl certs"),
         "{error}"
     );
 
-    let error = refused(&ours.issue(&[broker(1)], Until::LongAgo)).to_string();
+    let error = rejected(&ours.issue(&[broker(1)], Until::LongAgo)).to_string();
     assert!(error.contains("expired"), "{error}");
 
-    let error = refused(&ours.broker(broker(2)));
+    let error = rejected(&ours.broker(broker(2)));
     assert!(matches!(&error, TlsError::Another { .. }), "{error}");
     let error = error.to_string();
     assert!(
@@ -250,27 +259,30 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
         "{error}"
     );
 
-    let error = refused(&ours.issue(&[broker(1), broker(2)], Until::Later));
+    let error = rejected(&ours.issue(&[broker(1), broker(2)], Until::Later));
     assert!(
         matches!(&error, TlsError::Another { .. }),
         "two names are nobody's: {error}"
     );
-    let error = refused(&ours.issue(&[], Until::Later)).to_string();
+    let error = rejected(&ours.issue(&[], Until::Later)).to_string();
     assert!(error.contains("of no broker"), "{error}");
     assert!(error.contains("ssl.keystore.location"), "{error}");
 
     let mut without = ours.broker(broker(1));
     std::fs::write(without.certificate.with_file_name("empty.pem"), "").unwrap();
     without.authority = without.certificate.with_file_name("empty.pem");
-    let error = refused(&without).to_string();
+    let error = rejected(&without).to_string();
     assert!(error.contains("empty.pem: no certificate"), "{error}");
 }
 
 #[test]
 fn a_replaced_certificate_applies_to_new_connections() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (
+        CertificateAuthority::new("old"),
+        CertificateAuthority::new("new"),
+    );
     let own = identity(&old, broker(2));
-    let called = Called::start(own.server().clone());
+    let called = StubBroker::start(own.server().clone());
     let (caller, renewed) = (identity(&old, broker(1)), identity(&new, broker(1)));
     assert_eq!(
         call(&caller, called.addr, broker(2)).unwrap(),
@@ -302,7 +314,7 @@ fn derived(cluster: ClusterId, number: u32) -> PeerIdentity {
 
 #[test]
 fn derived_identities_authenticate_the_brokers_of_one_cluster() {
-    let called = Called::start(derived(CLUSTER, 2).server().clone());
+    let called = StubBroker::start(derived(CLUSTER, 2).server().clone());
     let caller = derived(CLUSTER, 1);
     let proved = call(&caller, called.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
@@ -313,8 +325,8 @@ fn derived_identities_authenticate_the_brokers_of_one_cluster() {
         cluster: OTHER_CLUSTER,
         ..broker(2)
     };
-    for wanted in [broker(2), of_other_cluster] {
-        assert!(call(&derived(OTHER_CLUSTER, 1), called.addr, wanted).is_err());
+    for expected in [broker(2), of_other_cluster] {
+        assert!(call(&derived(OTHER_CLUSTER, 1), called.addr, expected).is_err());
     }
     assert!(called.callers.try_recv().is_err(), "nobody was let in");
     let fingerprint = |number| derived(CLUSTER, number).server().fingerprint();
@@ -329,7 +341,7 @@ fn a_password_admits_only_brokers_that_have_it() {
     };
     let directory = tempfile::tempdir().unwrap();
     let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
-    let called = Called::start(identity(2, "secret").presenting(&own).server().clone());
+    let called = StubBroker::start(identity(2, "secret").presenting(&own).server().clone());
     for caller in [identity(1, "other"), derived(CLUSTER, 1)] {
         let outcome = call(&caller, called.addr, broker(2));
         assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
@@ -339,8 +351,8 @@ fn a_password_admits_only_brokers_that_have_it() {
         // The cluster id gets a caller only the certificate for clients, which lacks the name.
         let endpoint = support::client(&trust);
         let name = broker(2).to_string();
-        let refused = endpoint.connect(addr, &name).unwrap().await;
-        let fault = PeerFault::of(&refused.unwrap_err());
+        let rejected = endpoint.connect(addr, &name).unwrap().await;
+        let fault = PeerFault::of(&rejected.unwrap_err());
         assert_eq!(fault, Some(PeerFault::AnotherBroker));
         endpoint.wait_idle().await;
     });
@@ -355,7 +367,7 @@ fn a_password_admits_only_brokers_that_have_it() {
 fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluster_id() {
     let directory = tempfile::tempdir().unwrap();
     let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
-    let called = Called::start(derived(CLUSTER, 2).presenting(&own).server().clone());
+    let called = StubBroker::start(derived(CLUSTER, 2).presenting(&own).server().clone());
     let (addr, trust) = (called.addr, own.certificate());
     support::ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
@@ -367,8 +379,8 @@ fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluste
             ..broker(2)
         };
         // The client trusts the certificate that it gets, which lacks only the name.
-        let refused = endpoint.connect(addr, &guess.to_string()).unwrap().await;
-        let fault = PeerFault::of(&refused.unwrap_err());
+        let rejected = endpoint.connect(addr, &guess.to_string()).unwrap().await;
+        let fault = PeerFault::of(&rejected.unwrap_err());
         assert_eq!(fault, Some(PeerFault::AnotherBroker));
         endpoint.wait_idle().await;
     });

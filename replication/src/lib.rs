@@ -19,5 +19,5 @@ pub mod quorum;
 
 pub use metadata::{
     CommandError, MAX_BROKERS, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN,
-    MAX_SETTINGS_LEN, MAX_TOPICS, Override, PRODUCER_ID_BLOCK, Refusal, Topic,
+    MAX_SETTINGS_LEN, MAX_TOPICS, Override, PRODUCER_ID_BLOCK, Rejection, Topic,
 };

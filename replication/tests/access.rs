@@ -22,7 +22,7 @@ fn cluster(level: u16) -> Cluster {
 /// Takes a change through every step: planning, encoding, applying and storing.
 fn change(cluster: &mut Cluster, request: ClusterRequest) -> Result<Applied, ErrorCode> {
     let before = cluster.clone();
-    let command = cluster.plan(request).map_err(|refusal| refusal.code)?;
+    let command = cluster.plan(request).map_err(|rejection| rejection.code)?;
     let command = Command::from_bytes(&command.to_bytes()).unwrap();
     let applied = cluster.apply(cluster.applied().next(), &command);
     match &applied {
@@ -32,7 +32,7 @@ fn change(cluster: &mut Cluster, request: ClusterRequest) -> Result<Applied, Err
     let again = Cluster::from_snapshot(&cluster.to_snapshot());
     assert_eq!(again.as_ref(), Ok(&*cluster));
     assert_eq!(again.unwrap().fingerprint(), cluster.fingerprint());
-    applied.map_err(|refusal| refusal.code)
+    applied.map_err(|rejection| rejection.code)
 }
 
 fn acl(topic: &str, permission: Permission) -> Acl {
@@ -75,12 +75,12 @@ fn removing_one_of_three_rules_leaves_two() {
     };
     let all = vec![deny.clone(), allow.clone(), other.clone()];
     let applied = change(&mut cluster, alter_acls(Vec::new(), all)).unwrap();
-    assert_eq!(applied.answer, CommandResult::Done);
+    assert_eq!(applied.response, CommandResult::Done);
     assert_eq!(applied.changes, [Changed::Acls]);
     let gone = AclFilter::exactly(&allow);
     let applied = change(&mut cluster, alter_acls(vec![gone], Vec::new())).unwrap();
     assert_eq!(
-        applied.answer,
+        applied.response,
         CommandResult::AclsRemoved(vec![vec![allow]])
     );
     assert_eq!(rules(&cluster), [deny, other]);
@@ -103,7 +103,7 @@ fn acls_are_replaced_atomically() {
     let exchange = alter_acls(vec![alices.clone()], vec![new.clone(), kept.clone()]);
     let applied = change(&mut cluster, exchange.clone()).unwrap();
     let removed = CommandResult::AclsRemoved(vec![vec![kept.clone(), old]]);
-    assert_eq!(applied.answer, removed);
+    assert_eq!(applied.response, removed);
     assert_eq!(rules(&cluster), [kept, new]);
     assert!(cluster.acls_version() > before);
     // Repeating the change leaves the version unchanged, so no reload is needed.
@@ -140,16 +140,16 @@ fn the_acl_count_is_limited() {
     };
     cluster.apply(Index(2), &fill).unwrap();
     let one_more = alter_acls(Vec::new(), vec![named(MAX_ACLS)]);
-    let refused = cluster.rehearse(one_more.clone()).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::PolicyViolation);
+    let rejected = cluster.dry_run(one_more.clone()).unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::PolicyViolation);
     let gone = AclFilter::exactly(&named(0));
     assert_eq!(
-        cluster.rehearse(alter_acls(vec![gone], vec![named(MAX_ACLS)])),
+        cluster.dry_run(alter_acls(vec![gone], vec![named(MAX_ACLS)])),
         Ok(())
     );
     // The response lists the deleted ACLs and cannot hold this many.
-    let refused = cluster.rehearse(alter_acls(vec![AclFilter::ALL], Vec::new()));
-    assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidRequest);
+    let rejected = cluster.dry_run(alter_acls(vec![AclFilter::ALL], Vec::new()));
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::InvalidRequest);
     let wide = AclFilter {
         pattern: PatternFilter::Match,
         name: Some("no".to_owned()),
@@ -157,8 +157,8 @@ fn the_acl_count_is_limited() {
     };
     let runs = Vec::from_iter(AclFilter::runs(&vec![wide.clone(); 450]).map(<[_]>::len));
     assert_eq!(runs, [200, 200, 50]);
-    let refused = cluster.rehearse(alter_acls(vec![wide; 201], Vec::new()));
-    assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidRequest);
+    let rejected = cluster.dry_run(alter_acls(vec![wide; 201], Vec::new()));
+    assert_eq!(rejected.unwrap_err().code, ErrorCode::InvalidRequest);
 }
 
 #[test]
@@ -246,8 +246,11 @@ fn earlier_versions_read_a_cluster_without_users() {
     assert_eq!(open.to_snapshot()[4..6], [1, 0]);
     let mut guarded = open.clone();
     let request = alter_acls(Vec::new(), vec![acl("orders", Permission::Allow)]);
-    let refused = guarded.plan(request.clone()).unwrap_err();
-    assert!(refused.message.contains("millrace.version=4"), "{refused}");
+    let rejected = guarded.plan(request.clone()).unwrap_err();
+    assert!(
+        rejected.message.contains("millrace.version=4"),
+        "{rejected}"
+    );
     let level = Command::SetFeatureLevel {
         level: ACCESS_CONTROL,
     };

@@ -13,10 +13,10 @@ use millrace_model::{
 use millrace_replication::cluster::{
     Acl, AclFilter, AlterPartition, Cluster, ClusterRequest, ClusterSnapshotError, Command,
     CommandResult, ConfigChange, ConfigOwner, CredentialChange, DelegationToken, DeletionStage,
-    ElectionKind, Endpoint, EntityName, FeatureRange, Founding, FoundingClaim, Heartbeat,
+    ElectionKind, Endpoint, EntityName, FeatureRange, FoundingClaim, FoundingId, Heartbeat,
     InSyncMember, Introduction, LeaderRecovery, MetadataChange, MetadataSummary, NamedOwner,
     NewTopic, Operation, Partition, PartitionOutcome, PatternFilter, PatternType, PeerAddress,
-    PeerAnswer, PeerRequest, Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity,
+    PeerRequest, PeerResponse, Permission, QUEUES, QuotaAmount, QuotaChange, QuotaEntity,
     Registration, RemoteChange, Resignation, ResourceType, ScramCredential, ScramMechanism,
     TIERED_STORAGE, TokenChange, VoterChange,
 };
@@ -24,7 +24,7 @@ use millrace_replication::quorum::{
     Appended, Body, Effect, Entry, HardState, Index, Input, MemberReport, Membership, Message,
     Payload, Quorum, QuorumReport, QuorumSettings, Recovered, SnapshotMeta, Term, WireError,
 };
-use millrace_replication::{CommandError, Override, Refusal, Topic};
+use millrace_replication::{CommandError, Override, Rejection, Topic};
 
 fn check(file: &str, found: &[(&str, Vec<u8>)]) {
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
@@ -38,11 +38,11 @@ fn check(file: &str, found: &[(&str, Vec<u8>)]) {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    let stated = std::fs::read_to_string(&path).unwrap();
-    for (found, stated) in text.lines().zip(stated.lines()) {
-        assert_eq!(found, stated);
+    let declared = std::fs::read_to_string(&path).unwrap();
+    for (found, declared) in text.lines().zip(declared.lines()) {
+        assert_eq!(found, declared);
     }
-    assert_eq!(text.lines().count(), stated.lines().count());
+    assert_eq!(text.lines().count(), declared.lines().count());
 }
 
 fn membership() -> Membership {
@@ -81,7 +81,7 @@ fn messages() -> Vec<(&'static str, Message)> {
                 last_term,
             },
         ),
-        ("pre-vote-answer", Body::PreVoteAnswer { granted: true }),
+        ("pre-vote-answer", Body::PreVoteResponse { granted: true }),
         (
             "vote",
             Body::Vote {
@@ -90,7 +90,7 @@ fn messages() -> Vec<(&'static str, Message)> {
                 transfer: true,
             },
         ),
-        ("vote-answer", Body::VoteAnswer { granted: false }),
+        ("vote-answer", Body::VoteResponse { granted: false }),
         (
             "append",
             Body::Append {
@@ -100,10 +100,13 @@ fn messages() -> Vec<(&'static str, Message)> {
                 entries: entries(),
             },
         ),
-        ("matched", Body::AppendAnswer(Appended::Matched(Index(13)))),
+        (
+            "matched",
+            Body::AppendResponse(Appended::Matched(Index(13))),
+        ),
         (
             "mismatch",
-            Body::AppendAnswer(Appended::Mismatch {
+            Body::AppendResponse(Appended::Mismatch {
                 previous: Index(10),
                 hint: Index(6),
                 hint_term: Term(2),
@@ -120,7 +123,7 @@ fn messages() -> Vec<(&'static str, Message)> {
         ),
         (
             "snapshot-answer",
-            Body::SnapshotAnswer {
+            Body::SnapshotResponse {
                 index: Index(9),
                 received: 44,
             },
@@ -460,7 +463,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     };
     let encode = |outcome| {
         let at = Index(5);
-        PeerAnswer::Outcome { at, outcome }.to_bytes()
+        PeerResponse::Outcome { at, outcome }.to_bytes()
     };
     let changed = PartitionOutcome {
         code: ErrorCode::None,
@@ -473,18 +476,18 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
         first: ProducerId(1000),
         count: 1000,
     };
-    let refusal = Refusal::new(ErrorCode::TopicAlreadyExists, "topic `orders` exists");
+    let rejection = Rejection::new(ErrorCode::TopicAlreadyExists, "topic `orders` exists");
     let Command::AlterAcls { add: removed, .. } = command("alter-acls") else {
         unreachable!("its name says so");
     };
-    let answered = PeerAnswer::Heartbeat {
+    let responded = PeerResponse::Heartbeat {
         code: ErrorCode::StaleBrokerEpoch,
         fenced: true,
         may_stop: false,
     };
     let summary = MetadataSummary {
         claim: FoundingClaim {
-            founding: Some(Founding::by(IncarnationId([0xf0; 16]))),
+            founding: Some(FoundingId::by(IncarnationId([0xf0; 16]))),
             is_committed: true,
         },
         applied: 17,
@@ -536,20 +539,20 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
             "partitions",
             encode(Ok(CommandResult::Partitions(vec![changed]))),
         ),
-        ("refused", encode(Err(refusal))),
+        ("refused", encode(Err(rejection))),
         (
             "acls-removed",
             encode(Ok(CommandResult::AclsRemoved(vec![removed]))),
         ),
-        ("heartbeat-answer", answered.to_bytes()),
+        ("heartbeat-answer", responded.to_bytes()),
         ("status", PeerRequest::Status.to_bytes()),
-        ("status-answer", PeerAnswer::Status(report).to_bytes()),
+        ("status-answer", PeerResponse::Status(report).to_bytes()),
         (
             "introduction",
-            PeerAnswer::Introduction(introduction).to_bytes(),
+            PeerResponse::Introduction(introduction).to_bytes(),
         ),
         ("compare", PeerRequest::Compare(summary).to_bytes()),
-        ("compared", PeerAnswer::Compared(summary).to_bytes()),
+        ("compared", PeerResponse::Compared(summary).to_bytes()),
     ]
 }
 

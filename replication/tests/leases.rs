@@ -75,7 +75,7 @@ impl Pair {
     }
 
     /// Applies the proposals.
-    fn carry_out(&mut self, effects: &[LeaseEffect]) -> usize {
+    fn execute(&mut self, effects: &[LeaseEffect]) -> usize {
         let mut proposed = 0;
         for effect in effects {
             if let LeaseEffect::Propose(command) = effect {
@@ -99,21 +99,21 @@ fn a_broker_serves_from_catch_up_until_its_session_expires() {
     };
     let effects = pair.handle(1, LeaseInput::Heartbeat(early));
     assert_eq!(
-        pair.carry_out(&effects),
+        pair.execute(&effects),
         0,
         "it has not seen its own registration"
     );
 
     let effects = pair.beat(2, 1, false);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);
 
     let effects = pair.beat(500, 1, false);
-    assert_eq!(pair.carry_out(&effects), 0);
+    assert_eq!(pair.execute(&effects), 0);
     let effects = pair.handle(1_499, LeaseInput::Tick);
-    assert_eq!(pair.carry_out(&effects), 0, "its session is not over");
+    assert_eq!(pair.execute(&effects), 0, "its session is not over");
     let effects = pair.handle(1_500, LeaseInput::Tick);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
 }
 
@@ -142,7 +142,7 @@ fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.beat(0, 1, false);
-    pair.carry_out(&effects);
+    pair.execute(&effects);
     pair.handle(900, LeaseInput::Resign);
     assert_eq!(pair.handle(5_000, LeaseInput::Tick), []);
     pair.handle(6_000, LeaseInput::Lead);
@@ -165,23 +165,23 @@ fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.beat(0, 1, false);
-    pair.carry_out(&effects);
+    pair.execute(&effects);
     let gone = LeaseInput::Gone(BrokerId(1));
     let effects = pair.handle(100, gone);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
     assert_eq!(pair.handle(101, gone), [], "it is fenced already");
     // A heartbeat from before the broker's exit arrives late.
     let effects = pair.beat(102, 1, false);
-    assert_eq!(pair.carry_out(&effects), 0);
+    assert_eq!(pair.execute(&effects), 0);
 
     // Heartbeats keep arriving, so the reported exit was false.
     let effects = pair.beat(700, 1, false);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);
     assert_eq!(pair.handle(750, gone), [], "it is not believed twice");
     let effects = pair.handle(1_700, LeaseInput::Tick);
-    assert_eq!(pair.carry_out(&effects), 1, "silence counts as ever");
+    assert_eq!(pair.execute(&effects), 1, "silence counts as ever");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_non_leader_ignores_reports_of_down_brokers() {
     let mut pair = Pair::new();
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.beat(0, 1, false);
-    pair.carry_out(&effects);
+    pair.execute(&effects);
     pair.handle(1, LeaseInput::Resign);
     assert_eq!(pair.handle(2, LeaseInput::Gone(BrokerId(1))), []);
     pair.handle(3, LeaseInput::Lead);
@@ -206,17 +206,17 @@ fn a_heartbeat_of_another_broker_epoch_is_ignored() {
         applied: Index(100),
         wants_to_stop: false,
     };
-    let answer = |code| LeaseEffect::Answer {
+    let respond = |code| LeaseEffect::Response {
         broker: BrokerId(1),
         code,
         fenced: true,
         may_stop: false,
     };
     let effects = pair.handle(0, LeaseInput::Heartbeat(stale));
-    assert_eq!(effects, [answer(ErrorCode::NotController)]);
+    assert_eq!(effects, [respond(ErrorCode::NotController)]);
     pair.handle(0, LeaseInput::Lead);
     let effects = pair.handle(0, LeaseInput::Heartbeat(stale));
-    assert_eq!(effects, [answer(ErrorCode::StaleBrokerEpoch)]);
+    assert_eq!(effects, [respond(ErrorCode::StaleBrokerEpoch)]);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn shutdown_is_approved_after_leaders_have_moved() {
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
         let effects = pair.beat(0, broker, false);
-        pair.carry_out(&effects);
+        pair.execute(&effects);
     }
     pair.apply(&Command::CreateTopic(NewTopic {
         name: "orders".to_owned(),
@@ -234,19 +234,19 @@ fn shutdown_is_approved_after_leaders_have_moved() {
         assignments: vec![[1, 2].map(BrokerId).to_vec()],
     }));
     let effects = pair.beat(10, 1, true);
-    assert!(effects.contains(&LeaseEffect::Answer {
+    assert!(effects.contains(&LeaseEffect::Response {
         broker: BrokerId(1),
         code: ErrorCode::None,
         fenced: false,
         may_stop: false,
     }));
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::ShuttingDown);
     let leader = pair.cluster.topic_named("orders").unwrap().partitions[0].leader;
     assert_eq!(leader, Some(BrokerId(2)));
     assert_eq!(
         pair.beat(20, 1, true),
-        [LeaseEffect::Answer {
+        [LeaseEffect::Response {
             broker: BrokerId(1),
             code: ErrorCode::None,
             fenced: false,
@@ -261,7 +261,7 @@ fn shutdown_is_announced_before_leaders_move() {
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
         let effects = pair.beat(0, broker, false);
-        pair.carry_out(&effects);
+        pair.execute(&effects);
     }
     let id = TopicId([1; 16]);
     pair.apply(&Command::CreateTopic(NewTopic {
@@ -277,14 +277,14 @@ fn shutdown_is_announced_before_leaders_move() {
     let leader = |pair: &Pair| pair.cluster.partition(log).unwrap().leader;
     assert_eq!(pair.cluster.successor(log), None);
     let effects = pair.beat(10, 1, true);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::ShuttingDown);
     assert_eq!(leader(&pair), Some(BrokerId(1)), "it still serves");
     assert_eq!(pair.cluster.successor(log), Some(BrokerId(2)));
     let effects = pair.beat(24, 1, true);
-    assert_eq!(pair.carry_out(&effects), 0, "clients have a little time");
+    assert_eq!(pair.execute(&effects), 0, "clients have a little time");
     let effects = pair.beat(25, 1, true);
-    assert_eq!(pair.carry_out(&effects), 1);
+    assert_eq!(pair.execute(&effects), 1);
     assert_eq!(leader(&pair), Some(BrokerId(2)));
     assert_eq!(
         pair.cluster.successor(log),
@@ -292,7 +292,7 @@ fn shutdown_is_announced_before_leaders_move() {
         "nobody is about to stop who leads"
     );
     let may_stop =
-        |effect: &LeaseEffect| matches!(effect, LeaseEffect::Answer { may_stop: true, .. });
+        |effect: &LeaseEffect| matches!(effect, LeaseEffect::Response { may_stop: true, .. });
     assert!(pair.beat(60, 1, true).iter().any(may_stop));
 }
 
@@ -303,7 +303,7 @@ fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
         pair.handle(0, LeaseInput::Lead);
         for now in [0, 2_000, 4_000] {
             let effects = pair.beat(now, 1, false);
-            assert_eq!(pair.carry_out(&effects), 1);
+            assert_eq!(pair.execute(&effects), 1);
             if has_only_replica && now == 0 {
                 pair.apply(&Command::CreateTopic(NewTopic {
                     name: "t".to_owned(),
@@ -313,11 +313,11 @@ fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
                 }));
             }
             let effects = pair.handle(now + 1_000, LeaseInput::Tick);
-            assert_eq!(pair.carry_out(&effects), 1);
+            assert_eq!(pair.execute(&effects), 1);
         }
         let unfenced_at = (6_000..20_000).step_by(500).find(|now| {
             let effects = pair.beat(*now, 1, false);
-            pair.carry_out(&effects) == 1
+            pair.execute(&effects) == 1
         });
         assert_eq!(unfenced_at, Some(expected));
     }

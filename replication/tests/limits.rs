@@ -9,15 +9,17 @@ use millrace_replication::cluster::{
     LARGE_METADATA, QUEUES, Registration, TRANSACTIONS,
 };
 use millrace_replication::quorum::MAX_COMMAND_LEN;
-use millrace_replication::{MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN, Refusal};
+use millrace_replication::{
+    MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN, Rejection,
+};
 
 const THROTTLED: &str = "follower.replication.throttled.replicas";
 
-/// Three brokers at `level`, of which the last supports levels up to `most`.
-fn cluster(level: u16, most: u16) -> Cluster {
+/// Three brokers at `level`, of which the last supports levels up to `max`.
+fn cluster(level: u16, max: u16) -> Cluster {
     let (mut state, cluster) = (Cluster::default(), ClusterId([7; 16]));
     apply(&mut state, &Command::CreateCluster { cluster, level }).unwrap();
-    for (id, most) in [(1, QUEUES), (2, QUEUES), (3, most)] {
+    for (id, max) in [(1, QUEUES), (2, QUEUES), (3, max)] {
         let broker = BrokerId(id);
         let registration = Registration {
             cluster,
@@ -27,7 +29,10 @@ fn cluster(level: u16, most: u16) -> Cluster {
             rack: None,
             endpoints: Vec::new(),
             shards: 1,
-            features: FeatureRange { least: 1, most },
+            features: FeatureRange {
+                least: 1,
+                most: max,
+            },
         };
         apply(&mut state, &Command::Register(registration)).unwrap();
         let epoch = BrokerEpoch(state.applied().0);
@@ -40,11 +45,11 @@ fn large() -> Cluster {
     cluster(LARGE_METADATA, LARGE_METADATA)
 }
 
-fn apply(state: &mut Cluster, command: &Command) -> Result<(), Refusal> {
+fn apply(state: &mut Cluster, command: &Command) -> Result<(), Rejection> {
     state.apply(state.applied().next(), command).map(drop)
 }
 
-fn request(state: &mut Cluster, request: ClusterRequest) -> Result<(), Refusal> {
+fn request(state: &mut Cluster, request: ClusterRequest) -> Result<(), Rejection> {
     let command = state.plan(request)?;
     apply(state, &command)
 }
@@ -95,10 +100,13 @@ fn limits_of_an_earlier_release_apply_and_the_rejection_names_a_command() {
         (grow, ErrorCode::InvalidPartitions),
         (throttle(0, 257), ErrorCode::InvalidConfig),
     ] {
-        let refusal = state.rehearse(wanted.clone()).unwrap_err();
-        assert_eq!(refusal.code, code);
-        assert!(refusal.message.contains("millrace.version=6"), "{refusal}");
-        // An earlier release refuses the command itself, so this one must, too.
+        let rejection = state.dry_run(wanted.clone()).unwrap_err();
+        assert_eq!(rejection.code, code);
+        assert!(
+            rejection.message.contains("millrace.version=6"),
+            "{rejection}"
+        );
+        // An earlier release rejects the command itself, so this one must, too.
         let command = raised.plan(wanted).unwrap();
         assert_eq!(apply(&mut state, &command).unwrap_err().code, code);
     }
@@ -146,8 +154,8 @@ fn the_largest_topic_with_three_replicas_fits_one_command() {
     let state = large();
     let command = state.plan(create(0, MAX_PARTITIONS_PER_TOPIC)).unwrap();
     assert!(command.to_bytes().len() <= MAX_COMMAND_LEN);
-    let refusal = state.plan(create(0, u32::MAX)).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::InvalidPartitions);
+    let rejection = state.plan(create(0, u32::MAX)).unwrap_err();
+    assert_eq!(rejection.code, ErrorCode::InvalidPartitions);
 }
 
 #[test]
@@ -155,8 +163,8 @@ fn settings_are_limited_one_by_one_and_together() {
     let mut state = large();
     request(&mut state, create(0, 1)).unwrap();
     let longest = (MAX_SETTING_LEN + 1) / 4;
-    let refusal = request(&mut state, throttle(0, longest + 1)).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+    let rejection = request(&mut state, throttle(0, longest + 1)).unwrap_err();
+    assert_eq!(rejection.code, ErrorCode::InvalidConfig);
     let Ok(Command::AlterConfigs { changes, .. }) = state.plan(throttle(0, longest)) else {
         panic!("the longest value is refused");
     };
@@ -185,7 +193,7 @@ fn counts_and_indexes_follow_every_change() {
             partition: PartitionId(random.u32(..2)),
         };
         let before = state.clone();
-        // Many of these are refused, which must change nothing either.
+        // Many of these are rejected, which must change nothing either.
         let _ = match random.u8(..10) {
             0 => request(&mut state, create(number, 2)),
             1 => request(&mut state, ClusterRequest::DeleteTopic { name }),
@@ -231,19 +239,19 @@ fn create_delayed(number: u32) -> ClusterRequest {
 #[test]
 fn companions_need_a_level_that_every_broker_supports() {
     let mut mixed = cluster(FOUNDING_LEVEL, LARGE_METADATA);
-    let refusal = mixed.rehearse(create_delayed(1)).unwrap_err();
-    assert!(refusal.message.contains("broker 3"), "{refusal}");
+    let rejection = mixed.dry_run(create_delayed(1)).unwrap_err();
+    assert!(rejection.message.contains("broker 3"), "{rejection}");
     request(&mut mixed, create(0, 1)).unwrap();
-    let refusals = [
+    let rejections = [
         request(&mut mixed, create_delayed(1)),
         apply(&mut mixed, &Command::AddShareState { topic: id(0) }),
     ];
     assert_eq!(
-        refusals.map(|it| it.unwrap_err().code),
+        rejections.map(|it| it.unwrap_err().code),
         [ErrorCode::UnsupportedVersion; 2]
     );
     cluster(FOUNDING_LEVEL, QUEUES)
-        .rehearse(create_delayed(1))
+        .dry_run(create_delayed(1))
         .unwrap();
 }
 

@@ -112,8 +112,8 @@ fn brokers_with_more_cores_lead_more() {
 fn the_bound_holds_for_any_mix_of_core_counts() {
     for seed in 0..500 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (brokers, most) = (random.usize(2..=12), random.u8(2..=96));
-        let cores: Vec<u8> = (0..brokers).map(|_| random.u8(1..=most)).collect();
+        let (brokers, max) = (random.usize(2..=12), random.u8(2..=96));
+        let cores: Vec<u8> = (0..brokers).map(|_| random.u8(1..=max)).collect();
         let (partitions, replicas) = (random.u32(1..1000), brokers.min(3));
         let placed = cluster(&cores).place(TOPIC, partitions, replicas).unwrap();
         let case = format!("{partitions} on {cores:?}");

@@ -119,10 +119,10 @@ impl Leader {
         let step = self
             .voters
             .step_for(self.now, &self.cluster, &self.status, change);
-        step.map_err(|refusal| refusal.code)
+        step.map_err(|rejection| rejection.code)
     }
 
-    fn carry_out(&mut self, change: MembershipChange) {
+    fn execute(&mut self, change: MembershipChange) {
         let Membership { voters, learners } = &mut self.status.membership;
         match change {
             MembershipChange::AddLearner(id) => drop(learners.insert(id)),
@@ -145,7 +145,7 @@ impl Leader {
             assert!(steps.len() < 20, "it never ends: {steps:?}");
             steps.push(step);
             match step {
-                VoterStep::Change(change) => self.carry_out(change),
+                VoterStep::Change(change) => self.execute(change),
                 VoterStep::HandOver(successor) => self.status.leader = Some(successor),
             }
         }
@@ -257,7 +257,7 @@ fn an_excluded_broker_votes_when_no_other_remains() {
             leader.call(VoterChange::Remove(BrokerId(id))),
             Ok(demote(id))
         );
-        leader.carry_out(MembershipChange::Demote(BrokerId(id)));
+        leader.execute(MembershipChange::Demote(BrokerId(id)));
     }
     assert_eq!(leader.settle(), [], "1 votes alone, as it was wanted");
     leader.cordon(1, true);
@@ -338,12 +338,12 @@ fn no_step_is_taken_during_a_change_or_by_a_non_leader() {
 fn operators_add_and_remove_voters() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     assert_eq!(leader.call(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
-    leader.carry_out(MembershipChange::Promote(BrokerId(4)));
+    leader.execute(MembershipChange::Promote(BrokerId(4)));
     assert_eq!(leader.settle(), [], "more than wanted are left alone");
     assert_eq!(leader.call(VoterChange::Remove(BrokerId(2))), Ok(demote(2)));
-    leader.carry_out(MembershipChange::Demote(BrokerId(2)));
+    leader.execute(MembershipChange::Demote(BrokerId(2)));
     assert_eq!(leader.call(VoterChange::Remove(BrokerId(3))), Ok(demote(3)));
-    leader.carry_out(MembershipChange::Demote(BrokerId(3)));
+    leader.execute(MembershipChange::Demote(BrokerId(3)));
     assert_eq!(
         leader.settle(),
         [promote(5)],

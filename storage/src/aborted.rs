@@ -78,7 +78,7 @@ impl SegmentTransactions {
     }
 
     /// Whether a transaction that begins below `end` is open at the segment's end.
-    pub(crate) fn goes_on(&self, end: Offset) -> bool {
+    pub(crate) fn continues(&self, end: Offset) -> bool {
         self.open_from.is_some_and(|first| first < end)
     }
 
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(within(20, 32), [20, 30], "a marker is in its transaction");
         assert_eq!(within(21, 33), [30, 40]);
         assert!(within(31, 32).is_empty());
-        assert!(segment.goes_on(Offset(36)) && !segment.goes_on(Offset(35)));
+        assert!(segment.continues(Offset(36)) && !segment.continues(Offset(35)));
     }
 
     #[test]

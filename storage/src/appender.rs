@@ -65,7 +65,7 @@ impl<B: AsRef<[u8]>> Buffer<B> {
     }
 
     /// Returns the range of the frames from `from` on, which is empty if there are none.
-    fn ungiven(&self, from: Offset) -> Range<usize> {
+    fn unjournaled(&self, from: Offset) -> Range<usize> {
         let (whole, bytes) = (self.frames(from, self.given), self.bytes.as_ref());
         let part = whole.part(bytes, from, Offset(u64::MAX), usize::MAX, false);
         part.map_or(0..0, |part| part.range)
@@ -253,14 +253,14 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the write to execute: the one in flight if it must be retried, otherwise the next
     /// one, whose header records the current `in_log`.
-    pub(crate) fn next_write(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
+    pub(crate) fn next_write(&mut self, header_state: &WriteHeaderState) -> Option<Write<D>> {
         if self.in_flight.is_none() {
             let open = &mut self.open;
             let buffer = self
                 .closed
                 .pop_front()
                 .or_else(|| open.take_if(|open| !open.is_empty()))?;
-            let write = self.submit(buffer, stated);
+            let write = self.submit(buffer, header_state);
             self.in_flight = Some(write);
         }
         self.in_flight.clone()
@@ -269,7 +269,10 @@ impl<D: Disk> Appender<D> {
     /// Returns a write without frames whose header confirms that the previous write is durable.
     /// Returns `None` if that write is already confirmed, the segment has no writes, or other work
     /// is pending.
-    pub(crate) fn confirm_last_write(&mut self, stated: &WriteHeaderState) -> Option<Write<D>> {
+    pub(crate) fn confirm_last_write(
+        &mut self,
+        header_state: &WriteHeaderState,
+    ) -> Option<Write<D>> {
         let is_idle = self.open.is_none() && self.closed.is_empty() && self.in_flight.is_none();
         let is_in_log = self.in_log == self.written.offset;
         let is_needed = self.written != self.confirmed_to && self.written.position > Position::ZERO;
@@ -278,13 +281,13 @@ impl<D: Disk> Appender<D> {
         }
         let buffer = self.fresh(0);
         self.accepted.position = buffer.end();
-        self.in_flight = Some(self.submit(buffer, stated));
+        self.in_flight = Some(self.submit(buffer, header_state));
         self.in_flight.clone()
     }
 
     /// Returns the write in flight just before it is executed. If `in_log` has advanced since
     /// submission, its header is rebuilt so that it confirms the preceding data.
-    pub(crate) fn restated(&mut self, stated: &WriteHeaderState) -> Write<D> {
+    pub(crate) fn restated(&mut self, header_state: &WriteHeaderState) -> Write<D> {
         let write = self
             .in_flight
             .clone()
@@ -295,7 +298,7 @@ impl<D: Disk> Appender<D> {
         let len = write.page.as_ref().len();
         let mut bytes = self.disk.buffer(len);
         bytes.as_mut()[..len].copy_from_slice(write.page.as_ref());
-        let header = self.write_header(write.base, write.frames.len(), stated);
+        let header = self.write_header(write.base, write.frames.len(), header_state);
         let header_at = write.frames.start - FRAME_HEADER_LEN;
         bytes.as_mut()[header_at..write.frames.start].copy_from_slice(&header);
         self.tail = last_block(&bytes.as_ref()[..write.frames.end]);
@@ -357,31 +360,31 @@ impl<D: Disk> Appender<D> {
     }
 
     /// Whether there are non-durable frames that no log write or journal write is already handling.
-    pub(crate) fn may_give(&self) -> bool {
-        let from = self.next_to_give();
+    pub(crate) fn has_frames_to_journal(&self) -> bool {
+        let from = self.next_to_journal();
         let flying = self.in_flight.as_ref().map_or(Offset::ZERO, |w| w.next);
         self.in_log == self.written.offset && flying <= from && from < self.accepted.offset
     }
 
     /// Returns the first offset that is neither durable nor handed to the journal.
-    pub(crate) fn next_to_give(&self) -> Offset {
+    pub(crate) fn next_to_journal(&self) -> Offset {
         self.durable.max(self.given)
     }
 
-    /// Appends the frames from [`Appender::next_to_give`] on to `out`.
-    pub(crate) fn copy_ungiven(&self, out: &mut Vec<u8>) {
-        let from = self.next_to_give();
+    /// Appends the frames from [`Appender::next_to_journal`] on to `out`.
+    pub(crate) fn copy_unjournaled(&self, out: &mut Vec<u8>) {
+        let from = self.next_to_journal();
         for buffer in self.closed.iter().chain(&self.open) {
-            out.extend_from_slice(&buffer.bytes.as_ref()[buffer.ungiven(from)]);
+            out.extend_from_slice(&buffer.bytes.as_ref()[buffer.unjournaled(from)]);
         }
     }
 
     /// Records that all accepted frames were handed to the journal. They can no longer be rolled
     /// back.
-    pub(crate) fn give(&mut self) {
-        let from = self.next_to_give();
+    pub(crate) fn mark_journaled(&mut self) {
+        let from = self.next_to_journal();
         for buffer in self.closed.iter_mut().chain(&mut self.open) {
-            self.given_bytes += buffer.ungiven(from).len();
+            self.given_bytes += buffer.unjournaled(from).len();
             buffer.given = (buffer.next, buffer.len);
         }
         self.was_given(self.accepted.offset);
@@ -575,10 +578,10 @@ impl<D: Disk> Appender<D> {
         }
     }
 
-    fn submit(&mut self, mut buffer: Buffer<D::Buf>, stated: &WriteHeaderState) -> Write<D> {
+    fn submit(&mut self, mut buffer: Buffer<D::Buf>, header_state: &WriteHeaderState) -> Write<D> {
         let padded = buffer.len.next_multiple_of(BLOCK_LEN);
         let frames = buffer.header_at + FRAME_HEADER_LEN..buffer.len;
-        let header = self.write_header(buffer.base, frames.len(), stated);
+        let header = self.write_header(buffer.base, frames.len(), header_state);
         let bytes = buffer.bytes.as_mut();
         bytes[..buffer.header_at].copy_from_slice(match buffer.header_at {
             0 => &[],
@@ -604,20 +607,20 @@ impl<D: Disk> Appender<D> {
         &self,
         base: Offset,
         frames_len: usize,
-        stated: &WriteHeaderState,
+        header_state: &WriteHeaderState,
     ) -> [u8; FRAME_HEADER_LEN] {
         WriteHeader {
             magic: WriteHeader::MAGIC,
             checksum: 0,
             frames_len: u32::try_from(frames_len).expect("a buffer is far below 4 GiB"),
-            leader_epoch: stated.epoch,
+            leader_epoch: header_state.epoch,
             next_offset: base,
             durable_end: match is_planted(Planted::JournaledInHeaders) {
                 true => self.durable,
                 false => self.in_log,
             },
-            log_start: stated.log_start,
-            timestamp: stated.now,
+            log_start: header_state.log_start,
+            timestamp: header_state.now,
             reserved: [0; 2],
         }
         .seal(self.seed)

@@ -35,7 +35,7 @@ const PAUSE_PER_WASTED_BYTE: usize = 10;
 const LOCAL_PART: usize = 4;
 
 /// The number of stretches evicted per call after the limit has been lowered.
-const AT_ONCE: usize = 32;
+const EVICTIONS_PER_CALL: usize = 32;
 
 /// A block of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,7 +154,7 @@ impl<D: Disk> Cache<D> {
 
     /// Returns the counter of bytes held beyond the initial limit. That memory is unavailable for
     /// other uses.
-    pub(crate) fn above_usual(&self) -> Rc<Cell<usize>> {
+    pub(crate) fn above_initial_limit(&self) -> Rc<Cell<usize>> {
         Rc::clone(&self.above)
     }
 
@@ -202,7 +202,7 @@ impl<D: Disk> Cache<D> {
 
     /// Evicts some stretches that exceed the limit. Returns whether more may need to be evicted.
     pub(crate) fn trim(&self) -> bool {
-        self.change(|stretches| (0..AT_ONCE).all(|_| stretches.trim()))
+        self.change(|stretches| (0..EVICTIONS_PER_CALL).all(|_| stretches.trim()))
     }
 
     /// Returns a stretch that holds the block up to `end`.
@@ -216,7 +216,7 @@ impl<D: Disk> Cache<D> {
     }
 
     /// Whether the block is cached up to `end` or is being loaded. Does not affect the LRU order.
-    pub(crate) fn is_at_hand(&self, key: BlockKey, end: Position) -> bool {
+    pub(crate) fn is_cached_or_loading(&self, key: BlockKey, end: Position) -> bool {
         self.loading.borrow().contains_key(&key) || self.key_of(key, end).is_some()
     }
 
@@ -276,7 +276,7 @@ impl<D: Disk> Cache<D> {
             scanned.bytes -= bytes;
             if let Some(oldest) = oldest.upgrade().filter(|oldest| oldest.passes.get() == 1) {
                 self.change(|stretches| stretches.remove(&oldest.key));
-                scanned.part.went(oldest.key, oldest.blocks);
+                scanned.part.record_eviction(oldest.key, oldest.blocks);
             }
         }
     }
@@ -392,7 +392,7 @@ mod tests {
         Position::ZERO.plus((number + 1) * BLOCK_LEN)
     }
 
-    fn is_there(cache: &Cache<MemoryDisk>, number: usize) -> bool {
+    fn is_present(cache: &Cache<MemoryDisk>, number: usize) -> bool {
         cache.find(key(number), end_of(number)).is_some()
     }
 
@@ -401,7 +401,7 @@ mod tests {
         let cache = cache();
         load(&cache, 2..5);
         load(&cache, 7..8);
-        let there: Vec<usize> = (0..10).filter(|&n| is_there(&cache, n)).collect();
+        let there: Vec<usize> = (0..10).filter(|&n| is_present(&cache, n)).collect();
         assert_eq!(there, [2, 3, 4, 7]);
         assert!(cache.find(key(7), end_of(8)).is_none(), "it has grown");
         let mut other = key(3);
@@ -413,10 +413,10 @@ mod tests {
     fn loading_a_range_loads_each_of_its_blocks() {
         let cache = cache();
         let loading = cache.turn(key(0), 3);
-        assert!(cache.is_at_hand(key(2), end_of(2)));
+        assert!(cache.is_cached_or_loading(key(2), end_of(2)));
         assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Wait(_)));
         drop(loading);
-        assert!(!cache.is_at_hand(key(2), end_of(2)));
+        assert!(!cache.is_cached_or_loading(key(2), end_of(2)));
         assert!(matches!(cache.turn(key(1), 2), LoadOrWait::Load(_)));
     }
 
@@ -429,7 +429,7 @@ mod tests {
         for number in 1..60 {
             cache.passed(&load(&cache, number..number + 1));
         }
-        let kept: Vec<usize> = (0..60).filter(|&n| is_there(&cache, n)).collect();
+        let kept: Vec<usize> = (0..60).filter(|&n| is_present(&cache, n)).collect();
         assert_eq!(kept, [0, 52, 53, 54, 55, 56, 57, 58, 59]);
         assert_eq!(cache.bytes(), 9 * BLOCK_LEN as u64);
     }
@@ -443,7 +443,7 @@ mod tests {
         stretch.ahead.set(half);
         drop(stretch);
         assert!(cache.reserve_ahead(1).is_none());
-        assert!(is_there(&cache, 0));
+        assert!(is_present(&cache, 0));
         let again = cache.reserve_ahead(LIMIT / 2);
         let stretch = load(&cache, 1..2);
         stretch.ahead.set(again);

@@ -40,7 +40,7 @@ pub(crate) struct SegmentKey {
 impl SegmentKey {
     /// Returns the range that covers all keys of a log.
     pub(crate) const fn all_of(log: u64) -> RangeInclusive<Self> {
-        let least = Self {
+        let min = Self {
             log,
             base: Offset(0),
             version: 0,
@@ -50,7 +50,7 @@ impl SegmentKey {
             base: Offset(u64::MAX),
             version: u32::MAX,
         };
-        RangeInclusive::new(least, greatest)
+        RangeInclusive::new(min, greatest)
     }
 }
 

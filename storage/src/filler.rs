@@ -12,7 +12,7 @@ use millrace_model::{
 use std::ops::Range;
 
 /// Offset deltas of one frame fit 31 bits.
-const OFFSETS_A_FRAME: u64 = 1 << 30;
+const OFFSETS_PER_FRAME: u64 = 1 << 30;
 
 /// Positions of the length, the CRC and the start of the CRC's coverage in a Kafka record batch.
 const BATCH_LENGTH_AT: usize = 8;
@@ -46,14 +46,14 @@ impl Damage {
     }
 
     /// Returns the minimum size of a filler for `offsets`, including a leading write header.
-    pub(crate) fn least_len(offsets: &Range<Offset>) -> usize {
+    pub(crate) fn min_len(offsets: &Range<Offset>) -> usize {
         FRAME_HEADER_LEN + frames_for(offsets) * EMPTY_FRAME_LEN
     }
 }
 
 /// Returns the number of empty frames needed to cover `offsets`.
 fn frames_for(offsets: &Range<Offset>) -> usize {
-    (offsets.end.0 - offsets.start.0).div_ceil(OFFSETS_A_FRAME) as usize
+    (offsets.end.0 - offsets.start.0).div_ceil(OFFSETS_PER_FRAME) as usize
 }
 
 /// The bytes that overwrite a [`Damage`].
@@ -95,7 +95,7 @@ impl Filler {
         let odd = (len - head.len() - frames * EMPTY_FRAME_LEN) % FRAME_HEADER_LEN;
         let mut from = offsets.start;
         for left in (0..frames).rev() {
-            let next = Offset((from.0 + OFFSETS_A_FRAME).min(offsets.end.0));
+            let next = Offset((from.0 + OFFSETS_PER_FRAME).min(offsets.end.0));
             let frame = EmptyFrame {
                 base: from,
                 next,
@@ -133,7 +133,7 @@ pub(crate) fn over(
 ) -> Vec<u8> {
     let (mut frames, mut base) = (Vec::new(), offsets.start);
     while base < offsets.end {
-        let next = Offset((base.0 + OFFSETS_A_FRAME).min(offsets.end.0));
+        let next = Offset((base.0 + OFFSETS_PER_FRAME).min(offsets.end.0));
         let frame = EmptyFrame {
             base,
             next,
@@ -157,8 +157,8 @@ fn longer(mut frame: Vec<u8>, more: usize, seed: u32) -> Vec<u8> {
     let batch_len = header.batch_len as usize + more;
     frame.resize(frame.len() + more, 0);
     let batch = &mut frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch_len];
-    let stated = (batch_len - BATCH_LENGTH_AT - 4) as u32;
-    batch[BATCH_LENGTH_AT..BATCH_LENGTH_AT + 4].copy_from_slice(&stated.to_be_bytes());
+    let declared = (batch_len - BATCH_LENGTH_AT - 4) as u32;
+    batch[BATCH_LENGTH_AT..BATCH_LENGTH_AT + 4].copy_from_slice(&declared.to_be_bytes());
     let crc = crc32c::crc32c(&batch[BATCH_CRC_FROM..]);
     batch[BATCH_CRC_AT..BATCH_CRC_FROM].copy_from_slice(&crc.to_be_bytes());
     let header = FrameHeader {
@@ -218,7 +218,7 @@ mod tests {
         }
         pass(64, 7..7, true);
         pass(128, 7..7, true);
-        pass(4096, 1..1 + 3 * OFFSETS_A_FRAME, true);
+        pass(4096, 1..1 + 3 * OFFSETS_PER_FRAME, true);
         assert!(!Damage::fits(112, &(Offset(1)..Offset(2)), false));
         assert!(!Damage::fits(80, &(Offset(1)..Offset(1)), true));
     }

@@ -417,9 +417,9 @@ mod tests {
         let read = Footer::decode(&bytes, SEED, Offset(5), Offset(9)).unwrap();
         assert_eq!(read.index, footer.index);
         for at in 0..BLOCK_LEN {
-            let mut rotten = bytes.clone();
-            rotten[at] ^= 0x10;
-            let read = Footer::decode(&rotten, SEED, Offset(5), Offset(9));
+            let mut corrupted = bytes.clone();
+            corrupted[at] ^= 0x10;
+            let read = Footer::decode(&corrupted, SEED, Offset(5), Offset(9));
             assert!(read.is_err(), "byte {at}");
         }
     }

@@ -26,9 +26,12 @@ pub fn seal(magic: [u8; 4], bytes: &[u8]) -> Vec<u8> {
 pub fn footer(bytes: &[u8]) {
     let (base, next) = (Offset(0), Offset(0));
     if let Ok(footer) = Footer::decode(bytes, SEED, base, next) {
-        let again = Footer::decode(&footer.encode(SEED), SEED, base, next);
-        let again = again.expect("re-encoded input is accepted");
-        assert_eq!((again.index, again.epochs), (footer.index, footer.epochs));
+        let round_tripped = Footer::decode(&footer.encode(SEED), SEED, base, next);
+        let round_tripped = round_tripped.expect("re-encoded input is accepted");
+        assert_eq!(
+            (round_tripped.index, round_tripped.epochs),
+            (footer.index, footer.epochs)
+        );
     }
 }
 
@@ -53,9 +56,13 @@ pub fn start_file(bytes: &[u8]) {
 /// Fuzzes the producer snapshot decoder.
 pub fn producer_snapshot(bytes: &[u8]) {
     if let Ok(known) = producers::decode(bytes) {
-        let mut again = Vec::new();
-        producers::encode(&known, &mut again);
-        assert_eq!(again.len(), bytes.len(), "the encoding must be canonical");
+        let mut round_tripped = Vec::new();
+        producers::encode(&known, &mut round_tripped);
+        assert_eq!(
+            round_tripped.len(),
+            bytes.len(),
+            "the encoding must be canonical"
+        );
     }
 }
 

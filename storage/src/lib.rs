@@ -68,6 +68,6 @@ pub use producers::{
     SequenceError, Verification, is_after,
 };
 pub use replica_run::{ReplicaError, ReplicaRun};
-pub use retention::Why;
+pub use retention::DeletionCause;
 pub use scan::{FrameSummary, Item, Stop};
 pub use storage::{Copies, LayoutUpgrade, RecoveryReport, Spawner, Storage, StorageStats};

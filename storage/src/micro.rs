@@ -40,13 +40,13 @@ impl AppendPlan {
             staged.copy_from_slice(frame);
             self.appender.commit(frame.len(), self.next);
         }
-        let stated = WriteHeaderState {
+        let declared = WriteHeaderState {
             epoch: LeaderEpoch(0),
             log_start: Offset::ZERO,
             now: Timestamp(1_700_000_000_000),
         };
         let mut bytes = 0;
-        while let Some(write) = self.appender.next_write(&stated) {
+        while let Some(write) = self.appender.next_write(&declared) {
             bytes += write.page.as_ref().len();
             self.appender.complete();
             self.appender.advance_in_log(write.next);

@@ -112,7 +112,7 @@ pub fn base_of_segment(file: &str) -> Option<Offset> {
 ///
 /// # Errors
 /// [`DiskError`] if a file cannot be read. Damage is reported as a [`Finding::Problem`] instead.
-pub async fn look<D: Disk>(
+pub async fn inspect<D: Disk>(
     disk: &D,
     dir: &Path,
     id: LogId,
@@ -126,7 +126,7 @@ pub async fn look<D: Disk>(
         .filter_map(|e| segment_base(&e.name))
         .collect();
     bases.sort_unstable();
-    let mut look = Inspection {
+    let mut check = Inspection {
         shared,
         dir,
         seed: id.checksum_seed(),
@@ -134,18 +134,18 @@ pub async fn look<D: Disk>(
         summary: Summary::default(),
     };
     if entries.iter().any(|e| e.name == START_FILE) {
-        look.start_file().await?;
+        check.start_file().await?;
     }
     let mut rest = &bases[..];
     while let Some((&base, behind)) = rest.split_first() {
-        let taken_in = look.segment(base, behind).await?;
+        let taken_in = check.segment(base, behind).await?;
         let (left_over, next) = behind.split_at(taken_in);
         for &base in left_over {
-            (look.visit)(&segment_name(base), Finding::LeftOver);
+            (check.visit)(&segment_name(base), Finding::LeftOver);
         }
         rest = next;
     }
-    Ok(look.summary)
+    Ok(check.summary)
 }
 
 struct Inspection<'a, D: Disk> {
@@ -230,7 +230,7 @@ impl<D: Disk> Inspection<'_, D> {
             None => {
                 let beyond = self
                     .shared
-                    .look_beyond(&file, self.seed, &scanned.scanner)
+                    .examine_remainder(&file, self.seed, &scanned.scanner)
                     .await?;
                 if let Some((at, durable)) = beyond.confirms {
                     let reason = format!(

@@ -50,7 +50,7 @@ pub(crate) enum Decision {
     Reseal,
     /// Acknowledged data is damaged or missing. The files are left unchanged, and only earlier data
     /// is served.
-    Refuse,
+    Reject,
 }
 
 /// Returns the action for a finding.
@@ -66,11 +66,11 @@ pub(crate) fn decide(finding: &Finding) -> Decision {
         finding.beyond.remains,
     ) {
         _ if finding.truncation == Truncation::Reached => Decision::Cut,
-        _ if finding.truncation == Truncation::Short => Decision::Refuse,
+        _ if finding.truncation == Truncation::Short => Decision::Reject,
         (Some(true), _, _, _) => Decision::Reseal,
-        (Some(false), _, _, _) => Decision::Refuse,
-        (None, ..) if finding.beyond.is_unreadable => Decision::Refuse,
-        (None, _, Some(_), _) => Decision::Refuse,
+        (Some(false), _, _, _) => Decision::Reject,
+        (None, ..) if finding.beyond.is_unreadable => Decision::Reject,
+        (None, _, Some(_), _) => Decision::Reject,
         (None, Stop::EndOfFile | Stop::Zeros, None, false) => Decision::Keep,
         (None, Stop::EndOfFile | Stop::Zeros, None, true) => Decision::Cut,
         (None, Stop::Invalid(_) | Stop::NotContinuation { .. } | Stop::Length, None, _) => {
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(last(Stop::EndOfFile, false, false), Decision::Keep);
         assert_eq!(last(Stop::Zeros, false, false), Decision::Keep);
         assert_eq!(last(Stop::Zeros, true, false), Decision::Cut);
-        assert_eq!(last(Stop::Zeros, true, true), Decision::Refuse);
+        assert_eq!(last(Stop::Zeros, true, true), Decision::Reject);
         assert_eq!(last(Stop::Length, false, false), Decision::Cut);
         assert_eq!(
             last(Stop::Invalid(FrameError::Checksum), true, false),
@@ -129,15 +129,15 @@ mod tests {
         );
         assert_eq!(
             last(Stop::Invalid(FrameError::Checksum), true, true),
-            Decision::Refuse
+            Decision::Reject
         );
     }
 
     #[test]
     fn an_inner_segment_is_intact_or_damaged() {
         assert_eq!(inner(10), Decision::Reseal);
-        assert_eq!(inner(9), Decision::Refuse);
-        assert_eq!(inner(11), Decision::Refuse);
+        assert_eq!(inner(9), Decision::Reject);
+        assert_eq!(inner(11), Decision::Reject);
     }
 
     #[test]
@@ -159,6 +159,6 @@ mod tests {
             beyond: TrailingData::default(),
             ..finding
         };
-        assert_eq!(decide(&short), Decision::Refuse);
+        assert_eq!(decide(&short), Decision::Reject);
     }
 }

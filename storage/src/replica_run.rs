@@ -38,7 +38,7 @@ pub enum ReplicaError {
     },
     /// The log rejects appends.
     #[error(transparent)]
-    Refused(#[from] AppendError),
+    Rejected(#[from] AppendError),
 }
 
 impl ReplicaError {
@@ -48,7 +48,7 @@ impl ReplicaError {
         match self {
             Self::Frame(error) => error.code(),
             Self::Length(_) | Self::Gap { .. } | Self::Epoch { .. } => ErrorCode::CorruptMessage,
-            Self::Refused(error) => error.code(),
+            Self::Rejected(error) => error.code(),
         }
     }
 }

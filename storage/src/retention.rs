@@ -9,12 +9,12 @@ use millrace_model::{Offset, Timestamp, TopicSettings};
 
 /// The properties of a segment that retention uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentFacts {
+pub(crate) struct SegmentProperties {
     /// Offset after its last record.
     pub(crate) next: Offset,
     pub(crate) bytes: u64,
     /// The largest record timestamp, or the seal time if the records have no timestamps.
-    pub(crate) youngest: Timestamp,
+    pub(crate) newest_timestamp: Timestamp,
     pub(crate) sealed: bool,
 }
 
@@ -26,19 +26,19 @@ pub(crate) struct Expired {
     /// Whether the active segment has also expired and must be sealed first.
     pub(crate) seal_last: bool,
     /// The reason for deleting the segments that are not below the log start offset.
-    pub(crate) why: Why,
+    pub(crate) why: DeletionCause,
 }
 
 /// The retention limits that caused a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Why {
+pub struct DeletionCause {
     /// The records are older than `retention.ms`.
     pub age: bool,
     /// The log is larger than `retention.bytes`.
     pub size: bool,
 }
 
-impl Why {
+impl DeletionCause {
     /// Returns a description for log messages.
     #[must_use]
     pub const fn text(self) -> &'static str {
@@ -54,7 +54,7 @@ impl Why {
 /// Returns the expired segments of a log, given oldest first. Segments that extend above
 /// `keep_from` are kept. In a compact-only log, only segments below the log start offset expire.
 pub(crate) fn expired(
-    segments: impl ExactSizeIterator<Item = SegmentFacts> + Clone,
+    segments: impl ExactSizeIterator<Item = SegmentProperties> + Clone,
     settings: &TopicSettings,
     log_start: Offset,
     keep_from: Offset,
@@ -69,7 +69,7 @@ pub(crate) fn expired(
     for segment in segments {
         bytes_left -= segment.bytes;
         let too_large = retention_bytes.is_some_and(|keep| bytes_left >= keep);
-        let too_old = is_older(segment.youngest, now, retention_ms);
+        let too_old = is_older(segment.newest_timestamp, now, retention_ms);
         let below_start = segment.next <= log_start;
         match segment.sealed {
             true if segment.next > keep_from => return expired,
@@ -88,30 +88,38 @@ pub(crate) fn expired(
 
 /// Returns the number of oldest segments that lie entirely below the log start offset.
 pub(crate) fn below_start(
-    segments: impl Iterator<Item = SegmentFacts>,
+    segments: impl Iterator<Item = SegmentProperties>,
     log_start: Offset,
     keep_from: Offset,
 ) -> usize {
     let end = log_start.min(keep_from);
-    let goes = |segment: &SegmentFacts| segment.sealed && segment.next <= end;
+    let goes = |segment: &SegmentProperties| segment.sealed && segment.next <= end;
     segments.take_while(goes).count()
 }
 
 /// Returns when the oldest segment expires by age.
-pub(crate) fn due(oldest: SegmentFacts, settings: &TopicSettings) -> Option<Timestamp> {
+pub(crate) fn due(oldest: SegmentProperties, settings: &TopicSettings) -> Option<Timestamp> {
     let retention_ms = settings.retention_ms;
     let retention_ms = retention_ms.filter(|_| settings.cleanup_policy.deletes());
     let keep = i64::try_from(retention_ms?).ok()?;
     Some(Timestamp(
-        oldest.youngest.0.saturating_add(keep).saturating_add(1),
+        oldest
+            .newest_timestamp
+            .0
+            .saturating_add(keep)
+            .saturating_add(1),
     ))
 }
 
-pub(crate) fn is_older(youngest: Timestamp, now: Timestamp, retention_ms: Option<u64>) -> bool {
+pub(crate) fn is_older(
+    newest_timestamp: Timestamp,
+    now: Timestamp,
+    retention_ms: Option<u64>,
+) -> bool {
     let Some(keep) = retention_ms else {
         return false;
     };
-    let age = now.0.saturating_sub(youngest.0);
+    let age = now.0.saturating_sub(newest_timestamp.0);
     u64::try_from(age).is_ok_and(|age| age > keep)
 }
 
@@ -122,16 +130,16 @@ mod tests {
 
     const NO_BOUND: Offset = Offset(u64::MAX);
 
-    fn segment(next: u64, youngest: i64, sealed: bool) -> SegmentFacts {
-        SegmentFacts {
+    fn segment(next: u64, newest_timestamp: i64, sealed: bool) -> SegmentProperties {
+        SegmentProperties {
             next: Offset(next),
             bytes: 100,
-            youngest: Timestamp(youngest),
+            newest_timestamp: Timestamp(newest_timestamp),
             sealed,
         }
     }
 
-    fn log() -> Vec<SegmentFacts> {
+    fn log() -> Vec<SegmentProperties> {
         vec![
             segment(10, 5, true),
             segment(20, 50, true),
@@ -193,7 +201,7 @@ mod tests {
             retention_bytes: Some(200),
             ..TopicSettings::default()
         };
-        let why = |now| {
+        let reason = |now| {
             expired(
                 log().into_iter(),
                 &settings,
@@ -203,12 +211,12 @@ mod tests {
             )
             .why
         };
-        let size = Why {
+        let size = DeletionCause {
             age: false,
             size: true,
         };
-        assert_eq!(why(0), size);
-        assert_eq!(why(16), Why { age: true, ..size });
+        assert_eq!(reason(0), size);
+        assert_eq!(reason(16), DeletionCause { age: true, ..size });
     }
 
     #[test]

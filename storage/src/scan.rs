@@ -270,7 +270,7 @@ pub(crate) struct TrailingData {
 impl TrailingData {
     /// Examines the file's bytes from `at`, a multiple of [`FRAME_ALIGN`]. A caller that supplies
     /// the file in parts must repeat the last [`TrailingData::OVERLAP`] bytes of each part.
-    pub(crate) fn look(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
+    pub(crate) fn inspect(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
         self.remains = self.remains || bytes.iter().any(|&byte| byte != 0);
         if self.confirms.is_some() {
             return;

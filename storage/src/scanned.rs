@@ -10,10 +10,10 @@ use crate::cache::BlockKey;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The initial size of the part is the cache size divided by this.
-const AT_FIRST: usize = 8;
+const INITIAL_SIZE_DIVISOR: usize = 8;
 
 /// The maximum size of the part is the cache size divided by this. The rest is for shared data.
-const AT_MOST: usize = 2;
+const MAX_SIZE_DIVISOR: usize = 2;
 
 /// The number of evicted stretches that are remembered: 2 GiB of log with full-size stretches.
 const REMEMBERED: usize = 4096;
@@ -23,8 +23,8 @@ const GROWTH: usize = 2;
 
 /// The adaptive size limit for stretches that have been read only once.
 pub(crate) struct ScannedPart {
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
     now: usize,
     /// The evicted stretches and their block counts.
     gone: BTreeMap<BlockKey, usize>,
@@ -34,11 +34,11 @@ pub(crate) struct ScannedPart {
 impl ScannedPart {
     /// Creates the part for a cache with this limit.
     pub(crate) fn of(limit: usize) -> Self {
-        let least = limit / AT_FIRST;
+        let min = limit / INITIAL_SIZE_DIVISOR;
         Self {
-            least,
-            most: least,
-            now: least,
+            min,
+            max: min,
+            now: min,
             gone: BTreeMap::new(),
             in_order: VecDeque::new(),
         }
@@ -46,8 +46,8 @@ impl ScannedPart {
 
     /// Updates the maximum after the cache limit has changed.
     pub(crate) fn set_limit(&mut self, limit: usize) {
-        self.most = (limit / AT_MOST).max(self.least);
-        self.now = self.now.min(self.most);
+        self.max = (limit / MAX_SIZE_DIVISOR).max(self.min);
+        self.now = self.now.min(self.max);
     }
 
     /// Returns the current size of the part in bytes.
@@ -56,7 +56,7 @@ impl ScannedPart {
     }
 
     /// Records that a stretch was evicted because the part was full.
-    pub(crate) fn went(&mut self, first: BlockKey, blocks: usize) {
+    pub(crate) fn record_eviction(&mut self, first: BlockKey, blocks: usize) {
         if self.gone.insert(first, blocks).is_none() {
             self.in_order.push_back(first);
         }
@@ -78,7 +78,7 @@ impl ScannedPart {
         };
         // Its entry in `in_order` ages out by itself.
         self.gone.remove(&known);
-        self.now = (self.now + GROWTH * bytes).min(self.most);
+        self.now = (self.now + GROWTH * bytes).min(self.max);
         true
     }
 }
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn rereads_grow_the_scan_cache_up_to_its_limit() {
         let mut part = ScannedPart::of(800);
-        (0..10).for_each(|at| part.went(key(at * 4), 4));
+        (0..10).for_each(|at| part.record_eviction(key(at * 4), 4));
         assert!(!part.loaded(key(40), 50), "it was never there");
         assert!(part.loaded(key(5), 50), "it was in the second");
         assert_eq!(part.bytes(), 100, "there is no memory for more");
@@ -117,7 +117,7 @@ mod tests {
         for _ in 0..2 {
             for at in 0..2 * REMEMBERED {
                 assert!(!part.loaded(key(at), 50));
-                part.went(key(at), 1);
+                part.record_eviction(key(at), 1);
             }
         }
         assert_eq!((part.bytes(), part.gone.len()), (100, REMEMBERED));

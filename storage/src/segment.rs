@@ -5,7 +5,7 @@ use crate::compaction;
 use crate::index::Index;
 use crate::position::Position;
 use crate::producers::{self, Producers};
-use crate::retention::SegmentFacts;
+use crate::retention::SegmentProperties;
 use crate::scan::FrameSummary;
 use millrace_model::LeaderEpochs;
 use millrace_model::{Offset, Timestamp};
@@ -17,7 +17,7 @@ pub(crate) enum Stage {
     /// The segment accepts frames.
     Open,
     /// The segment accepts no more frames. The footer is written once all frames are.
-    Closed(Rc<Closing>),
+    Closed(Rc<SegmentEndState>),
     /// Its footer and trailer are durable.
     Sealed {
         /// The position of the footer.
@@ -31,7 +31,7 @@ pub(crate) enum Stage {
 
 /// State of the log at the end of a segment, for its footer.
 #[derive(Debug)]
-pub(crate) struct Closing {
+pub(crate) struct SegmentEndState {
     pub(crate) epochs: LeaderEpochs,
     /// The encoded producer state.
     pub(crate) producers: Vec<u8>,
@@ -39,7 +39,7 @@ pub(crate) struct Closing {
     pub(crate) open_from: Option<Offset>,
 }
 
-impl Closing {
+impl SegmentEndState {
     /// Captures the given epochs and producer state.
     pub(crate) fn new(epochs: &LeaderEpochs, producers: &Producers) -> Self {
         let mut encoded = Vec::new();
@@ -127,7 +127,7 @@ impl Segment {
     }
 
     /// Closes the segment to further frames.
-    pub(crate) fn close(&mut self, closing: Closing) {
+    pub(crate) fn close(&mut self, closing: SegmentEndState) {
         if closing.open_from.is_some() {
             self.index_mut().transactions.close(closing.open_from);
         }
@@ -135,7 +135,7 @@ impl Segment {
     }
 
     /// Rolls back everything from offset `end` and position `data_end` on, and reopens the segment.
-    pub(crate) fn take_back(&mut self, end: Offset, data_end: Position) {
+    pub(crate) fn roll_back(&mut self, end: Offset, data_end: Position) {
         let index = self.index_mut();
         index.truncate(data_end);
         index.transactions.truncate(end);
@@ -163,11 +163,11 @@ impl Segment {
     }
 
     /// Returns the properties that retention uses.
-    pub(crate) fn facts(&self) -> SegmentFacts {
-        SegmentFacts {
+    pub(crate) fn facts(&self) -> SegmentProperties {
+        SegmentProperties {
             next: self.end,
             bytes: self.bytes(),
-            youngest: self.youngest(),
+            newest_timestamp: self.newest_timestamp(),
             sealed: self.is_sealed(),
         }
     }
@@ -178,7 +178,7 @@ impl Segment {
             base: self.base,
             end: self.end,
             bytes: self.bytes(),
-            youngest: self.youngest(),
+            newest_timestamp: self.newest_timestamp(),
             created: self.created,
             sealed: self.is_sealed(),
             compacted_to: self.compacted_to,
@@ -190,7 +190,9 @@ impl Segment {
     pub(crate) fn local_retention_start(&self, now: Timestamp) -> Timestamp {
         const CLOCK_SKEW_MS: i64 = 60_000;
         match &self.stage {
-            _ if self.youngest().0 <= now.0.saturating_add(CLOCK_SKEW_MS) => self.youngest(),
+            _ if self.newest_timestamp().0 <= now.0.saturating_add(CLOCK_SKEW_MS) => {
+                self.newest_timestamp()
+            }
             Stage::Sealed { sealed_at, .. } => *sealed_at,
             Stage::Open | Stage::Closed(_) => self.created,
         }
@@ -198,11 +200,11 @@ impl Segment {
 
     /// Returns the largest record timestamp. Without timestamps, returns the seal time, or the
     /// creation time if unsealed.
-    fn youngest(&self) -> Timestamp {
+    fn newest_timestamp(&self) -> Timestamp {
         match (self.max_timestamp, &self.stage) {
             (Timestamp::NONE, Stage::Sealed { sealed_at, .. }) => *sealed_at,
             (Timestamp::NONE, Stage::Open | Stage::Closed(_)) => self.created,
-            (youngest, _) => youngest,
+            (newest_timestamp, _) => newest_timestamp,
         }
     }
 

@@ -49,7 +49,7 @@ const ZERO_AHEAD: RangeInclusive<u64> = 256 << 10..=4 << 20;
 const SHORT: u64 = 4;
 
 /// More space is reserved when less than the last reservation divided by this remains.
-const AGAIN_AT: u64 = 2;
+const REFILL_DIVISOR: u64 = 2;
 
 /// The maximum size of one reservation. Below it, a reservation equals the segment's size, so that
 /// many small logs do not fill the device.
@@ -193,16 +193,16 @@ impl Space {
 
     fn reservation(&self, segment_bytes: u64) -> Option<Prepare> {
         let left = self.reserved.since(self.written);
-        let enough = (self.step / AGAIN_AT) as usize;
+        let enough = (self.step / REFILL_DIVISOR) as usize;
         if left >= enough.max(self.recent * HEADROOM) || self.reserved.0 >= segment_bytes {
             return None;
         }
         let from = self.reserved;
-        let least = match self.recent < SMALL_WRITE {
+        let min = match self.recent < SMALL_WRITE {
             true => self.recent * ALLOCATE_WRITES,
             false => (self.recent * ALLOCATE_WRITES).max(ALLOCATE_LARGE),
         } as u64;
-        let step = self.written.0.max(least).min(ALLOCATE_STEP_MAX);
+        let step = self.written.0.max(min).min(ALLOCATE_STEP_MAX);
         let to = Position((from.0 + step).min(segment_bytes)).block_ceil();
         Some(Prepare::Allocate { from, to })
     }

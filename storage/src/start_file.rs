@@ -274,9 +274,9 @@ mod tests {
     fn corruption_of_one_copy_is_tolerated() {
         let bytes = file().encode(SEED);
         for at in 0..bytes.len() {
-            let mut rotten = bytes.clone();
-            rotten[at] ^= 0x40;
-            assert_eq!(StartFile::decode(&rotten, SEED), Ok(file()), "byte {at}");
+            let mut corrupted = bytes.clone();
+            corrupted[at] ^= 0x40;
+            assert_eq!(StartFile::decode(&corrupted, SEED), Ok(file()), "byte {at}");
         }
     }
 

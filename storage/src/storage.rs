@@ -90,7 +90,7 @@ impl<D: Disk> Shared<D> {
     pub(crate) fn new(disk: D, root: PathBuf, limits: StorageLimits) -> Self {
         let memory_pressure = Rc::<MemoryPressureSignal>::default();
         let cache = Cache::new(limits.read_cache_bytes, Rc::clone(&memory_pressure));
-        let lent = cache.above_usual();
+        let lent = cache.above_initial_limit();
         Self {
             root,
             disk,

@@ -16,11 +16,11 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 /// The number of unevictable pages that are skipped before eviction gives up for now.
-const PASSED_OVER: usize = 8;
+const MAX_SKIPPED_PAGES: usize = 8;
 
 /// The number of pages evicted per call after the limit has been lowered, so that an append does
 /// not wait for all of them.
-const AT_ONCE: usize = 32;
+const EVICTIONS_PER_CALL: usize = 32;
 
 /// A page in a tail.
 pub(crate) struct TailPage<D: Disk> {
@@ -185,7 +185,7 @@ impl<D: Disk> TailPool<D> {
 
     /// Evicts some pages that exceed the limit. Returns whether more can be evicted.
     pub(crate) fn trim(&self) -> bool {
-        for _ in 0..AT_ONCE {
+        for _ in 0..EVICTIONS_PER_CALL {
             if !self.is_above_limit() || self.stuck.get() > self.in_order.borrow().len() {
                 self.stuck.set(0);
                 self.forget_released();
@@ -239,15 +239,15 @@ impl<D: Disk> TailPool<D> {
 
     /// Evicts pages until the usage is within the limit, or at least no higher than `before`.
     fn evict(&self, before: usize) {
-        let (mut passed_over, mut looked_at) = (0, 0);
-        while self.is_above_limit() && passed_over < PASSED_OVER {
-            if looked_at >= AT_ONCE && self.held.get() <= before {
+        let (mut ignored, mut looked_at) = (0, 0);
+        while self.is_above_limit() && ignored < MAX_SKIPPED_PAGES {
+            if looked_at >= EVICTIONS_PER_CALL && self.held.get() <= before {
                 break;
             }
             looked_at += 1;
             match self.evict_next() {
                 Some(Evicted::Gone) => {}
-                Some(Evicted::Stuck) => passed_over += 1,
+                Some(Evicted::Stuck) => ignored += 1,
                 None => return,
             }
         }

@@ -20,7 +20,7 @@ pub async fn yield_now() {
 }
 
 /// Runs futures concurrently until all have succeeded or one has failed.
-pub(crate) async fn together<E, F: Future<Output = Result<(), E>>>(
+pub(crate) async fn try_join_all<E, F: Future<Output = Result<(), E>>>(
     futures: impl Iterator<Item = F>,
 ) -> Result<(), E> {
     let mut left: Vec<Pin<Box<F>>> = futures.map(Box::pin).collect();

@@ -98,7 +98,7 @@ fn records_in(bytes: &[u8]) -> BTreeMap<u64, Written> {
 }
 
 /// Returns the highest count of any key in the sealed segments, which end at `end`.
-fn most_of_a_key(records: &BTreeMap<u64, Written>, end: u64) -> usize {
+fn max_per_key(records: &BTreeMap<u64, Written>, end: u64) -> usize {
     let mut counts = BTreeMap::new();
     let below = records.range(..end).map(|(_, (key, _))| key);
     below.for_each(|key| *counts.entry(key).or_insert(0) += 1);
@@ -151,7 +151,7 @@ fn the_latest_record_of_each_key_keeps_its_offset() {
     assert!(log.compaction_due(now()).is_some());
     compact(&machine, &log, now().0, MEMORY);
     let records = read(&machine, &log, 0);
-    assert_eq!(most_of_a_key(&records, sealed_end(&machine)), 1);
+    assert_eq!(max_per_key(&records, sealed_end(&machine)), 1);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn keys_that_exceed_memory_are_left_for_the_next_pass() {
     }
     let sealed = sealed_end(&machine);
     let mut passes = 0;
-    while most_of_a_key(&read(&machine, &log, 0), sealed) > 1 {
+    while max_per_key(&read(&machine, &log, 0), sealed) > 1 {
         passes += 1;
         assert!(passes < 40, "it comes to no end");
         compact(&machine, &log, now().0, 50 * 24);
@@ -285,7 +285,7 @@ fn power_loss_at_any_io_point_of_a_compaction() {
         let records = read(&machine, &log, 0);
         assert_eq!(newest_values(&records), newest, "point {point}");
         assert_eq!(
-            most_of_a_key(&records, sealed_end(&machine)),
+            max_per_key(&records, sealed_end(&machine)),
             1,
             "point {point}"
         );

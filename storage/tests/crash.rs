@@ -184,7 +184,7 @@ fn a_full_disk_rejects_writes_and_recovers() {
         );
         machine.disk.set_capacity(Some(capacity));
         let (log, _) = machine.open();
-        let (mut time, mut sequence, mut refused) = (now().0, 0, 0);
+        let (mut time, mut sequence, mut rejected) = (now().0, 0, 0);
         for round in 0..200 {
             time += 300;
             if round == 150 {
@@ -198,12 +198,12 @@ fn a_full_disk_rejects_writes_and_recovers() {
             if log.durable_end() > before {
                 sequence += 10;
             } else {
-                refused += 1;
+                rejected += 1;
                 assert_eq!(log.latched(), Some(Latch::Full));
                 assert_eq!(log.accepted_end(), before, "nothing of the failure is left");
             }
         }
-        assert!((1..190).contains(&refused), "{refused}");
+        assert!((1..190).contains(&rejected), "{rejected}");
         assert_eq!(log.latched(), None);
         let end = log.durable_end().0;
         assert_eq!(end, sequence as u64);

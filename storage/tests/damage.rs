@@ -347,12 +347,12 @@ fn random_damage_loses_only_affected_batches() {
         let result = machine.run(async move {
             let dir = PathBuf::from("/data/logs").join(ID.to_string());
             let mut suspects = Vec::new();
-            let look = read_only::look(&disk, &dir, ID, |file, found| {
+            let inspection = read_only::inspect(&disk, &dir, ID, |file, found| {
                 if let read_only::Finding::Problem { .. } = found {
                     suspects.extend(read_only::base_of_segment(file));
                 }
             });
-            look.await.unwrap();
+            inspection.await.unwrap();
             handle.skip_damage(&suspects).await
         });
         result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -40,7 +40,7 @@ mod on_files {
     fn direct_keeps_the_contract() {
         run(async |dir| match probe(dir).await.unwrap() {
             DirectIo::Supported => contract(&FileDisk::direct(), &dir.join("data")).await,
-            DirectIo::Refused(reason) => {
+            DirectIo::Rejected(reason) => {
                 eprintln!("SKIPPED direct-io: {reason}");
                 if let Some(skips) = std::env::var_os("MILLRACE_SKIPS") {
                     let file = Path::new(&skips).join("direct-io");

@@ -34,16 +34,16 @@ fn long_log() -> (Machine, Log<MemoryDisk>) {
 fn scan(machine: &Machine, log: &Log<MemoryDisk>, step: usize) -> (Vec<u8>, u64) {
     let (log, storage) = (log.clone(), machine.storage.clone());
     machine.run(async move {
-        let (mut at, mut bytes, mut most) = (Offset(0), Vec::new(), 0);
+        let (mut at, mut bytes, mut max) = (Offset(0), Vec::new(), 0);
         while at < log.readable_end() {
             for run in log.read(at, step, Offset(u64::MAX)).await.unwrap() {
                 assert!(run.base <= at && at < run.next);
                 bytes.extend_from_slice(run.as_bytes());
                 at = run.next;
             }
-            most = storage.stats().cached_bytes.max(most);
+            max = storage.stats().cached_bytes.max(max);
         }
-        (bytes, most)
+        (bytes, max)
     })
 }
 
@@ -60,13 +60,13 @@ fn a_scan_is_complete_with_any_read_size() {
 #[test]
 fn a_scan_leaves_most_of_the_cache_to_others() {
     let (machine, log) = long_log();
-    let (bytes, most) = scan(&machine, &log, 50_000);
+    let (bytes, max) = scan(&machine, &log, 50_000);
     let limit = limits().read_cache_bytes as u64;
     assert!(
         bytes.len() as u64 > 2 * limit,
         "it is longer than the cache"
     );
-    assert!(most < limit * 7 / 8, "{most} bytes were in the cache");
+    assert!(max < limit * 7 / 8, "{max} bytes were in the cache");
     let rest = machine.storage.stats().cached_bytes;
     assert!(rest <= limit / 4, "{rest} bytes are left");
 }

@@ -538,8 +538,8 @@ fn duplicates_are_detected_and_rejections_have_no_side_effects() {
     assert!(again.duplicate && again.base_offset == appended.base_offset);
     let mut damaged = first.to_vec();
     damaged[70] ^= 1;
-    let refused = log.append_batch(now(), &[damaged.into()]).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::CorruptMessage);
+    let rejected = log.append_batch(now(), &[damaged.into()]).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::CorruptMessage);
     let gap = log.append_batch(now(), &[batch(0, Some(stamp(0, 30)))]);
     assert_eq!(gap.unwrap_err().code(), ErrorCode::OutOfOrderSequenceNumber);
     let two = [first.clone(), first];

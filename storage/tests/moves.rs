@@ -92,12 +92,12 @@ impl Broker {
         &self.storages[1 - self.moves.get() % 2]
     }
 
-    fn goes_on(&self) -> bool {
+    fn continues(&self) -> bool {
         self.is_busy.get() && !self.disk.is_crashed()
     }
 
     async fn produce(self, mut random: fastrand::Rng) {
-        while self.goes_on() {
+        while self.continues() {
             append(&self.log, self.log.accepted_end().0);
             match random.u8(..4) > 0 && self.log.join_journal() {
                 true => {
@@ -114,7 +114,7 @@ impl Broker {
     }
 
     async fn consume(self, mut random: fastrand::Rng) {
-        while self.goes_on() {
+        while self.continues() {
             let at = Offset(random.u64(..self.log.readable_end().0));
             let run = &self.log.read(at, 1, Offset(u64::MAX)).await.unwrap()[0];
             assert_eq!(records_in(run.as_bytes()), expected(run.base.0..run.next.0));

@@ -32,13 +32,13 @@ fn produce(log: &MemoryLog, id: i64, at: Timestamp) -> Result<Appended, AppendEr
     log.append(at, &[frame.freeze()])
 }
 
-/// Adds producers until one is refused, and returns how many were accepted.
+/// Adds producers until one is rejected, and returns how many were accepted.
 fn fill(log: &MemoryLog) -> i64 {
-    let is_refused = |id: &i64| match produce(log, *id, now()) {
+    let is_rejected = |id: &i64| match produce(log, *id, now()) {
         Err(AppendError::Sequence(SequenceError::TooManyProducers { .. })) => true,
         other => other.map(|_| false).unwrap(),
     };
-    (0..10_000).find(is_refused).unwrap()
+    (0..10_000).find(is_rejected).unwrap()
 }
 
 /// Gives a machine new storage with this limit on producers.

@@ -69,7 +69,7 @@ fn a_cancelled_truncation_is_not_reapplied() {
 #[test]
 fn a_truncation_hides_no_earlier_damage() {
     let segment = path("00000000000000000000.log");
-    let mut refused = 0;
+    let mut rejected = 0;
     for at in 0..100 {
         let mut machine = Machine::new(3, small());
         let (log, _) = machine.open();
@@ -84,7 +84,7 @@ fn a_truncation_hides_no_earlier_damage() {
         if truncated.is_ok() {
             assert_eq!(log.accepted_end(), Offset(60), "byte {byte}");
         } else {
-            refused += 1;
+            rejected += 1;
             let damaged = matches!(log.latched(), Some(Latch::Damaged { .. }));
             assert!(damaged, "byte {byte}: {truncated:?}");
             machine.disk.flip(&segment, byte, 3).unwrap();
@@ -94,7 +94,7 @@ fn a_truncation_hides_no_earlier_damage() {
         assert_eq!(log.latched(), None, "byte {byte}");
         assert_eq!(machine.records(&log, Offset(0)), expected(0..60));
     }
-    assert!(refused > 10, "{refused}");
+    assert!(rejected > 10, "{rejected}");
 }
 
 #[test]
@@ -323,8 +323,8 @@ fn a_backward_clock_step_does_not_block_a_full_log() {
     machine.disk.set_capacity(None);
     let end = log.accepted_end().0;
     let back = now().0 - 60_000;
-    let refused = log.append(Timestamp(back), &[frame(end, None)]);
-    assert!(refused.is_err(), "it is looked at again after a while");
+    let rejected = log.append(Timestamp(back), &[frame(end, None)]);
+    assert!(rejected.is_err(), "it is looked at again after a while");
     log.append(Timestamp(back + 1_000), &[frame(end, None)])
         .unwrap();
     machine.write(&log);

@@ -106,8 +106,8 @@ fn noncontiguous_frames_are_rejected_without_side_effects() {
     let other = Machine::new(2, small());
     let (log, _) = other.open();
     let late = sent(&machine, &led, 10, &mut random);
-    let refused = log.append_replica(now(), &late).unwrap_err();
-    assert!(matches!(refused, ReplicaError::Gap { .. }), "{refused}");
+    let rejected = log.append_replica(now(), &late).unwrap_err();
+    assert!(matches!(rejected, ReplicaError::Gap { .. }), "{rejected}");
     assert_eq!(log.ends().accepted, Offset(0));
 
     // The second frame is corrupt, and the first is kept.
@@ -115,8 +115,8 @@ fn noncontiguous_frames_are_rejected_without_side_effects() {
     let first = whole_frames(&bytes, 10).len();
     bytes[first + 200] ^= 1;
     let run = run_of(bytes.into(), &mut random).unwrap();
-    let refused = log.append_replica(now(), &run).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::CorruptMessage, "{refused}");
+    let rejected = log.append_replica(now(), &run).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::CorruptMessage, "{rejected}");
     assert_eq!(log.ends().accepted, Offset(10));
     other.write(&log);
 
@@ -125,8 +125,8 @@ fn noncontiguous_frames_are_rejected_without_side_effects() {
     append(&log, 10);
     other.write(&log);
     let run = sent(&machine, &led, 20, &mut random);
-    let refused = log.append_replica(now(), &run).unwrap_err();
-    assert!(matches!(refused, ReplicaError::Epoch { .. }), "{refused}");
+    let rejected = log.append_replica(now(), &run).unwrap_err();
+    assert!(matches!(rejected, ReplicaError::Epoch { .. }), "{rejected}");
     assert_eq!(log.ends().accepted, Offset(20));
 }
 
@@ -151,16 +151,16 @@ fn hostile_runs_are_rejected() {
     let one = whole_frames(&bytes, 10);
     assert!(ReplicaRun::check(ID, vec![one.clone(), one]).is_err());
     for _ in 0..2_000 {
-        let mut rotten = bytes.clone();
-        let at = random.usize(..rotten.len());
-        rotten[at] ^= 1 << random.u8(..8);
+        let mut corrupted = bytes.clone();
+        let at = random.usize(..corrupted.len());
+        corrupted[at] ^= 1 << random.u8(..8);
         let other = Machine::new(2, small());
         let (log, _) = other.open();
-        let refused = match run_of(rotten.into(), &mut random) {
+        let rejected = match run_of(corrupted.into(), &mut random) {
             Ok(run) => log.append_replica(now(), &run).is_err(),
             Err(_) => true,
         };
-        assert!(refused, "byte {at}");
+        assert!(rejected, "byte {at}");
     }
 }
 
@@ -323,10 +323,10 @@ fn a_log_restarts_above_its_end_and_below_its_start() {
 fn a_reset_to_the_maximum_offset_is_rejected() {
     let machine = Machine::new(1, small());
     let log = leader(&machine);
-    let refused = reset(&machine, &log, u64::MAX).unwrap_err();
+    let rejected = reset(&machine, &log, u64::MAX).unwrap_err();
     assert!(
-        matches!(refused, ChangeError::OutOfRange { .. }),
-        "{refused}"
+        matches!(rejected, ChangeError::OutOfRange { .. }),
+        "{rejected}"
     );
     assert_eq!(log.ends().accepted, Offset(360));
     append(&log, 360);

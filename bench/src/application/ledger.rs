@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::node::{Control, Membership, Outcome, Status};
 use super::source::{MARK_LEN, Record, key_weights};
 use super::{Events, Plan};
-use crate::measure::Tally;
+use crate::measure::ClientResults;
 use crate::options::{AcksOption, STAMP_LEN};
 use crate::payload::stamp_of;
 use crate::window::Clock;
@@ -46,7 +46,7 @@ pub(super) struct Ledger {
 /// The counters of some clients.
 #[derive(Default)]
 pub(super) struct Account {
-    pub(super) tally: Tally,
+    pub(super) tally: ClientResults,
     pub(super) events: Events,
     pub(super) status: Status,
 }
@@ -167,9 +167,9 @@ impl Ledger {
     }
 
     pub(super) fn unsent(&self, producer: usize, due: Duration, records: u64, now: Duration) {
-        let tally = &mut self.account(producer).tally;
-        tally.lost.unsent += records;
-        tally.acked.overdue(
+        let results = &mut self.account(producer).tally;
+        results.lost.unsent += records;
+        results.acked.overdue(
             due - self.plan.window.from,
             now.saturating_sub(due),
             records,
@@ -217,10 +217,10 @@ impl Ledger {
 pub(super) struct Pending {
     ledger: Arc<Ledger>,
     producer: usize,
-    runs: Vec<DueTogether>,
+    runs: Vec<ScheduledGroup>,
 }
 
-struct DueTogether {
+struct ScheduledGroup {
     send_delay: Duration,
     due: Duration,
     records: u64,
@@ -240,7 +240,7 @@ impl Pending {
         let (due, bytes) = (record.due, record.value.len() as u64);
         match self.runs.last_mut().filter(|run| run.due == due) {
             Some(run) => (run.records, run.bytes) = (run.records + 1, run.bytes + bytes),
-            None => self.runs.push(DueTogether {
+            None => self.runs.push(ScheduledGroup {
                 send_delay: record.send_delay,
                 due,
                 records: 1,
@@ -259,23 +259,27 @@ impl Pending {
     pub(super) fn acknowledge(mut self, now: Duration) {
         let (plan, from) = (&self.ledger.plan, self.ledger.plan.window.from);
         let is_in_window = (from..self.ledger.end()).contains(&now);
-        let Account { tally, status, .. } = &mut *self.ledger.account(self.producer);
-        for DueTogether {
+        let Account {
+            tally: results,
+            status,
+            ..
+        } = &mut *self.ledger.account(self.producer);
+        for ScheduledGroup {
             send_delay,
             due,
             records,
             bytes,
         } in self.runs.drain(..)
         {
-            tally.acked.arrived += if is_in_window { records } else { 0 };
+            results.acked.arrived += if is_in_window { records } else { 0 };
             status.all_acked += records;
             if let Some(time) = due.checked_sub(from) {
                 let latency = (plan.acks != AcksOption::None).then(|| now.saturating_sub(due));
                 if plan.rate.is_some() {
-                    tally.send_delay.record_n(send_delay, records);
+                    results.send_delay.record_n(send_delay, records);
                 }
-                tally.acked.count_each(time, records, bytes, latency);
-                tally.acked.until = tally.acked.until.max(now.saturating_sub(from));
+                results.acked.count_each(time, records, bytes, latency);
+                results.acked.until = results.acked.until.max(now.saturating_sub(from));
                 status.slowest = status.slowest.max(latency.unwrap_or_default());
             }
         }
@@ -286,9 +290,9 @@ impl Drop for Pending {
     fn drop(&mut self) {
         for run in &self.runs {
             if let Some(time) = run.due.checked_sub(self.ledger.plan.window.from) {
-                let tally = &mut self.ledger.account(self.producer).tally;
-                tally.lost.unanswered += run.records;
-                tally
+                let results = &mut self.ledger.account(self.producer).tally;
+                results.lost.unanswered += run.records;
+                results
                     .acked
                     .overdue(time, self.ledger.now().saturating_sub(run.due), run.records);
             }
@@ -360,7 +364,7 @@ impl Member {
     ) {
         let (plan, now) = (&self.ledger.plan, self.ledger.now());
         let Account {
-            tally,
+            tally: results,
             events,
             status,
         } = &mut *self.account();
@@ -373,13 +377,13 @@ impl Member {
             } else if is_own || plan.producers == 0 {
                 status.all_delivered += 1;
                 if let Some(time) = due.unwrap_or(now).checked_sub(plan.window.from) {
-                    tally.delivered.count(
+                    results.delivered.count(
                         time,
                         1,
                         value.len() as u64,
                         due.map(|due| now.saturating_sub(due)),
                     );
-                    tally.delivered.until = tally
+                    results.delivered.until = results
                         .delivered
                         .until
                         .max(now.saturating_sub(plan.window.from));

@@ -33,7 +33,7 @@ pub(crate) use source::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS};
 use self::fleet::Fleet;
 use self::node::{Control, Outcome};
 use self::phases::Phases;
-use crate::measure::Tally;
+use crate::measure::ClientResults;
 use crate::options::{AcksOption, Kind, Load, StartFrom};
 use crate::progress::{Live, Progress};
 use crate::report::Measured;
@@ -178,22 +178,24 @@ impl Run<'_> {
             self.account(&mut outcome).await;
         }
         let Outcome {
-            mut tally, events, ..
+            tally: mut results,
+            events,
+            ..
         } = outcome;
-        self.check_brokers(&brokers, &mut tally).await;
+        self.check_brokers(&brokers, &mut results).await;
         phases
             .failure
             .iter()
-            .for_each(|failure| tally.error(failure));
+            .for_each(|failure| results.error(failure));
         let usage = usage.unwrap_or_else(|error| {
-            tally.error(format!("cannot read the broker's resource usage: {error}"));
+            results.error(format!("cannot read the broker's resource usage: {error}"));
             Usage::default()
         });
         window.to = phases.control.end.map(|end| end.max(window.from));
         let wall = window.wall(if plan.producers == 0 {
-            tally.delivered.until
+            results.delivered.until
         } else {
-            tally.acked.until
+            results.acked.until
         });
         let activity = Activity {
             window_seconds: window.to.map_or(wall, |to| to - window.from).as_secs_f64(),
@@ -202,7 +204,7 @@ impl Run<'_> {
             workers: fleet.reports(),
         };
         Ok(Measured {
-            tally,
+            tally: results,
             wall,
             usage,
             stages,
@@ -239,9 +241,9 @@ impl Run<'_> {
     /// Classifies the acknowledged records that were not consumed. They are lost only if every
     /// group has read to the end of every partition.
     async fn account(&self, outcome: &mut Outcome) {
-        let (plan, tally) = (self.plan, &mut outcome.tally);
+        let (plan, results) = (self.plan, &mut outcome.tally);
         let short =
-            (tally.acked.records * plan.groups as u64).saturating_sub(tally.delivered.records);
+            (results.acked.records * plan.groups as u64).saturating_sub(results.delivered.records);
         if short == 0 {
             return;
         }
@@ -255,20 +257,20 @@ impl Run<'_> {
         let is_promised =
             plan.acks != AcksOption::None && (plan.transaction.is_none() || outcome.is_complete);
         match is_read && is_promised {
-            true => tally.lost.missing = short,
-            false => tally.lost.undelivered = short,
+            true => results.lost.missing = short,
+            false => results.lost.undelivered = short,
         }
     }
 
     /// Reports the brokers that have left the cluster, which retries would otherwise hide.
-    async fn check_brokers(&self, before: &[i64], tally: &mut Tally) {
+    async fn check_brokers(&self, before: &[i64], results: &mut ClientResults) {
         match bounded(self.target.brokers()).await {
             Ok(now) => {
                 for broker in before.iter().filter(|broker| !now.contains(broker)) {
-                    tally.error(format!("broker {broker} left the cluster during the run"));
+                    results.error(format!("broker {broker} left the cluster during the run"));
                 }
             }
-            Err(error) => tally.error(format!("no broker responded after the run: {error}")),
+            Err(error) => results.error(format!("no broker responded after the run: {error}")),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::source::Source;
 use super::{Events, Plan, kafka, native};
 use crate::BenchError;
 use crate::endpoint::Endpoint;
-use crate::measure::Tally;
+use crate::measure::ClientResults;
 use crate::pauses::PauseDetector;
 use crate::window::Clock;
 
@@ -94,7 +94,7 @@ impl Status {
 /// The results of one or more nodes.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
-    pub(super) tally: Tally,
+    pub(super) tally: ClientResults,
     pub(super) events: Events,
     /// By group and partition.
     pub(super) positions: Vec<Vec<u64>>,

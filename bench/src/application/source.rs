@@ -267,13 +267,13 @@ mod tests {
         assert_eq!(source.take(SECOND).unwrap().due, Duration::from_micros(100));
         assert_eq!(source.take(SECOND).unwrap().due, Duration::from_micros(300));
         source.abandon(9 * SECOND);
-        let tally = ledger.outcome().tally;
+        let results = ledger.outcome().tally;
         assert_eq!(
-            (tally.lost.unsent, tally.acked.latencies.count()),
+            (results.lost.unsent, results.acked.latencies.count()),
             (9_998, 9_998)
         );
         assert_eq!(
-            tally.acked.latencies.max(),
+            results.acked.latencies.max(),
             9 * SECOND - Duration::from_micros(500)
         );
     }

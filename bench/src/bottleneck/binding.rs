@@ -4,7 +4,7 @@
 //!   compared with the summed medians of the unavoidable steps: a round trip and a durable append.
 //! - Any other load is judged by throughput, compared with the slowest path that all bytes take.
 
-use crate::limits::{AppendSize, Ground, Item, Measure, Probe, Quantiles, Reached};
+use crate::limits::{AppendSize, BlockState, Item, Measure, Probe, Quantiles, Reached};
 use crate::options::{AcksOption, Kind, Load, StartFrom};
 use crate::report::Report;
 
@@ -33,7 +33,7 @@ impl Binding {
         let durable = !load.topic_settings().contains(&("write.caching", "true"));
         let in_time = load.is_open_loop();
         let one_by_one = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
-        let answered = load.acks != AcksOption::None || kind == Kind::E2e;
+        let responded = load.acks != AcksOption::None || kind == Kind::E2e;
         let [up, down, round_trip] = match load.kafka {
             Some(_) => [Probe::TcpStream, Probe::TcpStream, Probe::TcpRoundTrip],
             None => [Probe::StreamUp, Probe::StreamDown, Probe::RoundTrip],
@@ -48,11 +48,11 @@ impl Binding {
                 probes,
             };
         }
-        if answered && (in_time || one_by_one) {
+        if responded && (in_time || one_by_one) {
             let mut probes = vec![round_trip];
             if durable && load.acks != AcksOption::None {
                 let size = AppendSize::holding(batch).map_or(LARGEST, |size| size.min(LARGEST));
-                probes.push(Probe::Append(size, Ground::Zeroed));
+                probes.push(Probe::Append(size, BlockState::Zeroed));
             }
             return Self {
                 measure: Measure::Latency,
@@ -61,7 +61,10 @@ impl Binding {
         }
         Self {
             measure: Measure::Throughput,
-            probes: vec![up, Probe::Append(mean_write(load, batch), Ground::Zeroed)],
+            probes: vec![
+                up,
+                Probe::Append(mean_write(load, batch), BlockState::Zeroed),
+            ],
         }
     }
 
@@ -86,10 +89,10 @@ impl Binding {
             }
             Measure::Throughput => {
                 let rates = parts.iter().filter_map(|of| of.megabytes_per_second);
-                let (limit, least) = rates
+                let (limit, min) = rates
                     .zip(&parts)
                     .min_by(|(one, _), (other, _)| one.total_cmp(other))?;
-                (least.name.clone(), limit, report.megabytes_per_second)
+                (min.name.clone(), limit, report.megabytes_per_second)
             }
         };
         (limit > 0.0).then(|| Reached {
@@ -247,7 +250,7 @@ mod tests {
         let load = load(&["produce", "--batch", "256", "--in-flight", "4"]);
         let report = Report::new(Kind::Produce, &load, &measured());
         let binding = Binding::of(Kind::Produce, &load);
-        let append = Probe::Append(AppendSize::Kib256, Ground::Zeroed);
+        let append = Probe::Append(AppendSize::Kib256, BlockState::Zeroed);
         let figures = |up, disk| {
             vec![
                 item(Probe::StreamUp, Some(up), None),
@@ -275,7 +278,7 @@ mod tests {
         let load = load(&["produce"]);
         let report = Report::new(Kind::Produce, &load, &measured());
         let binding = Binding::of(Kind::Produce, &load);
-        let append = Probe::Append(AppendSize::Kib4, Ground::Zeroed);
+        let append = Probe::Append(AppendSize::Kib4, BlockState::Zeroed);
         let figures = |round_trip, disk| {
             vec![
                 item(Probe::RoundTrip, None, Some(round_trip)),
@@ -294,7 +297,7 @@ mod tests {
     fn a_run_that_measured_nothing_has_no_ratio() {
         let load = load(&["produce"]);
         let mut nothing = measured();
-        nothing.tally = crate::measure::Tally::default();
+        nothing.tally = crate::measure::ClientResults::default();
         let report = Report::new(Kind::Produce, &load, &nothing);
         let figures = vec![item(Probe::RoundTrip, None, Some(30.0))];
         let binding = Binding::of(Kind::Produce, &load);

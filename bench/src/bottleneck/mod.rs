@@ -16,14 +16,14 @@ use crate::options::{Kind, LimitsArgs, Load};
 use crate::report::Report;
 
 /// A limits measurement whose first half, before the run, is complete.
-pub struct Around {
+pub struct PartialLimits {
     binding: Binding,
     gauge: Gauge,
     each: Duration,
     before: Vec<Item>,
 }
 
-impl Around {
+impl PartialLimits {
     /// Measures the limits relevant to this load, before the run. Returns `None` without
     /// `--limits`.
     ///

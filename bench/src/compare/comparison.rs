@@ -165,7 +165,7 @@ impl Comparison {
             None => self.warnings.extend(failed),
         }
         self.warnings
-            .extend(count("did not reach the rate", Report::fell_short));
+            .extend(count("did not reach the rate", Report::missed_rate));
         self.warnings
             .extend(count("were delayed in the load generator", |run| {
                 run.delay_caveat().is_some()

@@ -37,8 +37,8 @@ impl Experiment {
         if options.threshold.is_some()
             && (variants.len() < 2 || variants.iter().any(|runs| runs.reports.len() < 2))
         {
-            let why = "--threshold needs at least two files with two runs each: use --repeat";
-            return Err(BenchError::Options(why.to_owned()));
+            let reason = "--threshold needs at least two files with two runs each: use --repeat";
+            return Err(BenchError::Options(reason.to_owned()));
         }
         let comparisons = variants
             .iter()

@@ -62,9 +62,9 @@ fn read_one(name: &str) -> Result<Runs, BenchError> {
         Some((label, path)) if !std::path::Path::new(name).exists() => (Some(label), path),
         _ => (None, name),
     };
-    let invalid = |why| BenchError::Report {
+    let invalid = |reason| BenchError::Report {
         file: path.to_owned(),
-        why,
+        why: reason,
     };
     let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
     let mut runs = Runs::parse(&millrace_model::text::to_utf8(bytes)).map_err(invalid)?;

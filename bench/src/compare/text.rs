@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use millrace_latency::words::{grouped, micros};
+use millrace_latency::display::{grouped, micros};
 
 use super::comparison::{Comparison, Figure, Unit, Verdict};
 use super::ratio::Interval;

@@ -7,8 +7,8 @@ mod stages;
 use std::fmt::Write;
 
 use millrace_latency::chart::{Axis, Chart, Line, Scale, Stroke};
+use millrace_latency::display::{escape, grouped, micros, percentile, short};
 use millrace_latency::page::STYLE;
-use millrace_latency::words::{escape, grouped, micros, percentile, short};
 
 use crate::measure::Step;
 use crate::options::Kind;
@@ -247,10 +247,10 @@ fn distribution(latency: &Summary) -> Vec<(f64, f64)> {
 }
 
 fn by_odds(count: u64, steps: &[Step]) -> Vec<(f64, f64)> {
-    let most = (count as f64).max(2.0);
+    let max = (count as f64).max(2.0);
     let steps = steps.iter();
     let mut points: Vec<_> = steps
-        .map(|step| ((1.0 / (1.0 - step.quantile)).min(most), step.us))
+        .map(|step| ((1.0 / (1.0 - step.quantile)).min(max), step.us))
         .collect();
     points.dedup_by(|later, earlier| later.0 == earlier.0 && later.1 == earlier.1);
     points
@@ -447,7 +447,7 @@ mod tests {
     #[test]
     fn a_run_without_latencies_has_no_chart_of_them() {
         let mut measured = measured();
-        measured.tally = crate::measure::Tally::default();
+        measured.tally = crate::measure::ClientResults::default();
         let report = Report::new(Kind::Consume, &load(&["consume"]), &measured);
         let page = page(&[report]);
         assert!(!page.contains("Latency by percentile"));

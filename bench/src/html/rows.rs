@@ -1,7 +1,7 @@
 //! Table rows for the HTML page and the terminal.
 
 use millrace_latency::Stage;
-use millrace_latency::words::{grouped, mebibytes, micros, utc};
+use millrace_latency::display::{grouped, mebibytes, micros, utc};
 
 use crate::limits::{Item, Measure};
 use crate::report::{Report, Summary, Throughput};
@@ -124,7 +124,7 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             let errors = r
                 .errors
                 .iter()
-                .map(|(why, count)| format!("{count} x {why}"));
+                .map(|(reason, count)| format!("{count} x {reason}"));
             Some(errors.collect::<Vec<_>>().join("; "))
         }),
     ]);

@@ -4,8 +4,8 @@
 use std::fmt::Write;
 
 use millrace_latency::chart::{Axis, Chart, Line, Scale};
-use millrace_latency::page::look;
-use millrace_latency::words::{escape, micros, percentile};
+use millrace_latency::display::{escape, micros, percentile};
+use millrace_latency::page::line_style;
 
 use super::{LATENCY, by_odds};
 use crate::report::Report;
@@ -25,7 +25,7 @@ pub(super) fn percentiles(reports: &[Report]) -> Chart {
     };
     let stages = broker.iter().flat_map(|broker| &broker.stages);
     let lines = stages.map(|stage| {
-        let (colour, stroke) = look(&stage.stage);
+        let (colour, stroke) = line_style(&stage.stage);
         Line {
             name: stage.stage.clone(),
             colour,
@@ -119,7 +119,7 @@ fn parts(report: &Report) -> Option<Vec<Part>> {
     let (broker, client) = (report.broker.as_ref()?, report.ack_latency.as_ref()?);
     let mut parts = Vec::new();
     for stage in millrace_latency::Stage::PRODUCE {
-        let (colour, _) = look(stage.name());
+        let (colour, _) = line_style(stage.name());
         let mut known = broker.stages.iter();
         if let Some(known) = known.find(|known| known.stage == stage.name()) {
             parts.push(Part {

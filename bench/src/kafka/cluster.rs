@@ -127,13 +127,13 @@ impl Cluster {
             timeout_ms: CHANGE_MS,
             ..CreateTopicsRequest::default()
         };
-        let mut answer = connection.call(request).await?;
-        let made = answer.topics.pop();
-        let made = made.ok_or(KafkaError::Protocol(
+        let mut response = connection.call(request).await?;
+        let created = response.topics.pop();
+        let created = created.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
-        accepted(api, made.error_code, made.error_message)?;
-        Ok(made.topic_id)
+        accepted(api, created.error_code, created.error_message)?;
+        Ok(created.topic_id)
     }
 
     /// Deletes a topic.
@@ -144,8 +144,8 @@ impl Cluster {
             timeout_ms: CHANGE_MS,
             ..DeleteTopicsRequest::default()
         };
-        let mut answer = connection.call(request).await?;
-        let gone = answer.responses.pop();
+        let mut response = connection.call(request).await?;
+        let gone = response.responses.pop();
         let gone = gone.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
@@ -163,7 +163,7 @@ impl Cluster {
         });
         match deleted.await {
             Ok(_)
-            | Err(KafkaError::Refused {
+            | Err(KafkaError::Rejected {
                 code: ErrorCode::GroupIdNotFound,
                 ..
             }) => Ok(()),

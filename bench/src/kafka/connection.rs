@@ -55,7 +55,7 @@ pub(crate) struct Connection {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
     versions: Versions,
-    answers: Frames,
+    responses: Frames,
     next_correlation: i32,
 }
 
@@ -64,10 +64,10 @@ impl Connection {
     pub(super) async fn open(address: &str, security: &Security) -> Result<Self, KafkaError> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, Self::connect(address, security)).await;
         opened.unwrap_or_else(|_| {
-            let why = format!("no broker answered within {CONNECT_TIMEOUT:?}");
+            let reason = format!("no broker answered within {CONNECT_TIMEOUT:?}");
             Err(KafkaError::Connection {
                 address: address.to_owned(),
-                error: std::io::Error::new(std::io::ErrorKind::TimedOut, why),
+                error: std::io::Error::new(std::io::ErrorKind::TimedOut, reason),
             })
         })
     }
@@ -101,7 +101,7 @@ impl Connection {
             reader,
             writer,
             versions: Versions::default(),
-            answers: Frames::default(),
+            responses: Frames::default(),
             next_correlation: 0,
         };
         let served = connection.call(ApiVersionsRequest::default()).await?;
@@ -126,7 +126,7 @@ impl Connection {
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&request, version, correlation)?;
         write(&mut self.writer, &mut rope, &self.address).await?;
-        let frame = self.answers.next(&mut self.reader, &self.address);
+        let frame = self.responses.next(&mut self.reader, &self.address);
         let frame = tokio::time::timeout(REQUEST_TIMEOUT, frame).await;
         let frame = frame.map_err(|_| KafkaError::TimedOut(R::API.name()))??;
         decode(R::API, version, correlation, frame).map(R::response)
@@ -298,8 +298,8 @@ mod tests {
     #[tokio::test]
     async fn a_frame_of_a_negative_length_is_rejected() {
         let mut stream = &b"\xff\xff\xff\xff"[..];
-        let answer = Frames::default().next(&mut stream, "test").await;
-        assert!(matches!(answer, Err(KafkaError::Protocol(_))));
+        let response = Frames::default().next(&mut stream, "test").await;
+        assert!(matches!(response, Err(KafkaError::Protocol(_))));
     }
 
     /// Returns a reader that yields one byte per read.

@@ -40,7 +40,7 @@ pub(crate) struct FetchStream {
     partition: i32,
     max_bytes: i32,
     version: i16,
-    answers: Frames,
+    responses: Frames,
     /// The fetch offset of the next request.
     position: Offset,
     /// Correlation id of the request in flight. `unsent` holds its unsent bytes.
@@ -64,7 +64,7 @@ impl FetchStream {
             topic: topic.to_owned(),
             partition,
             max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
-            answers: Frames::default(),
+            responses: Frames::default(),
             position,
             in_flight: None,
             unsent: Rope::default(),
@@ -90,10 +90,10 @@ impl FetchStream {
             if let Some(batch) = self.ready.pop_front() {
                 return Ok(batch);
             }
-            let frame = self.answers.next(reader, address).await?;
+            let frame = self.responses.next(reader, address).await?;
             self.in_flight = None;
-            let answer = decode(ApiKey::Fetch, self.version, correlation, frame)?;
-            self.take(answer)?;
+            let response = decode(ApiKey::Fetch, self.version, correlation, frame)?;
+            self.take(response)?;
         }
     }
 
@@ -124,12 +124,12 @@ impl FetchStream {
     }
 
     /// Queues the batches of a response.
-    fn take(&mut self, answer: Response) -> Result<(), KafkaError> {
-        let Response::Fetch(mut answer) = answer else {
+    fn take(&mut self, response: Response) -> Result<(), KafkaError> {
+        let Response::Fetch(mut response) = response else {
             unreachable!("the response was decoded for this API")
         };
-        accepted(ApiKey::Fetch, answer.error_code, None)?;
-        let topic = answer.responses.pop();
+        accepted(ApiKey::Fetch, response.error_code, None)?;
+        let topic = response.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partitions.pop());
         let partition = partition.ok_or(KafkaError::Protocol(
             "the response does not contain the partition",

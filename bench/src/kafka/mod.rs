@@ -49,7 +49,7 @@ pub enum KafkaError {
     NotServed(ApiKey),
     /// The broker returned an error code.
     #[error("{name}: {code}{}", why.as_ref().map_or(String::new(), |why| format!(" ({why})")), name = api.name())]
-    Refused {
+    Rejected {
         /// The request's API.
         api: ApiKey,
         /// The error code.
@@ -82,7 +82,7 @@ impl KafkaError {
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Connection { .. } | Self::Closed | Self::NoLeader | Self::TimedOut(_) => true,
-            Self::Refused { code, .. } => code.is_retriable(),
+            Self::Rejected { code, .. } => code.is_retriable(),
             _ => false,
         }
     }
@@ -122,9 +122,13 @@ pub(crate) fn address(host: &str, port: i32) -> String {
 }
 
 /// Converts a response's error code to a `Result`.
-pub(crate) fn accepted(api: ApiKey, code: i16, why: Option<String>) -> Result<(), KafkaError> {
+pub(crate) fn accepted(api: ApiKey, code: i16, reason: Option<String>) -> Result<(), KafkaError> {
     match ErrorCode::from_i16(code) {
         ErrorCode::None => Ok(()),
-        code => Err(KafkaError::Refused { api, code, why }),
+        code => Err(KafkaError::Rejected {
+            api,
+            code,
+            why: reason,
+        }),
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct ProduceAcks {
     _writer: oneshot::Receiver<Writer>,
     address: String,
     version: i16,
-    answers: Frames,
+    responses: Frames,
     sent: flume::Receiver<i32>,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn halves(
         _writer: kept,
         address: connection.address,
         version,
-        answers: Frames::default(),
+        responses: Frames::default(),
         sent: on_their_way,
     };
     Ok((sender, acks))
@@ -104,8 +104,8 @@ impl ProduceSender {
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&Request::Produce(request), self.version, correlation)?;
-        let answered = !matches!(self.acks, AcksOption::None);
-        if let Some(sent) = self.sent.as_ref().filter(|_| answered) {
+        let responded = !matches!(self.acks, AcksOption::None);
+        if let Some(sent) = self.sent.as_ref().filter(|_| responded) {
             // If the receiving half is gone, it has failed and reports the error itself.
             let _ = sent.send(correlation);
         }
@@ -138,12 +138,12 @@ impl ProduceAcks {
         let Ok(correlation) = self.sent.recv_async().await else {
             return Ok(None);
         };
-        let frame = self.answers.next(&mut self.stream, &self.address).await?;
-        let answer = decode(ApiKey::Produce, self.version, correlation, frame)?;
-        let Response::Produce(mut answer) = answer else {
+        let frame = self.responses.next(&mut self.stream, &self.address).await?;
+        let response = decode(ApiKey::Produce, self.version, correlation, frame)?;
+        let Response::Produce(mut response) = response else {
             unreachable!("the response was decoded for this API")
         };
-        let topic = answer.responses.pop();
+        let topic = response.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partition_responses.pop());
         let partition = partition.ok_or(KafkaError::Protocol(
             "the response has no result for the batch",

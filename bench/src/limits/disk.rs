@@ -15,7 +15,7 @@ use io_uring::{IoUring, opcode, types};
 use tempfile::TempPath;
 
 use super::probe::REST;
-use super::{Ground, Item, Probe};
+use super::{BlockState, Item, Probe};
 use crate::BenchError;
 use crate::measure::Latencies;
 
@@ -40,28 +40,28 @@ const SEQUENTIAL_DEPTH: usize = 4;
 #[derive(Debug)]
 pub(super) struct TestFile {
     path: TempPath,
-    ground: Ground,
+    block_state: BlockState,
 }
 
 impl TestFile {
     /// Creates the file in `directory`. It is removed on drop.
-    pub(super) fn prepare(directory: &Path, ground: Ground) -> Result<Self, BenchError> {
-        let refused = |what: &str, error: io::Error| {
+    pub(super) fn prepare(directory: &Path, block_state: BlockState) -> Result<Self, BenchError> {
+        let rejected = |what: &str, error: io::Error| {
             BenchError::Limits(format!("{what} in {}: {error}", directory.display()))
         };
         let path = tempfile::Builder::new()
             .prefix("millrace-limits.")
             .tempfile_in(directory)
-            .map_err(|error| refused("cannot create a file", error))?
+            .map_err(|error| rejected("cannot create a file", error))?
             .into_temp_path();
-        let field = Self { path, ground };
-        match ground {
-            Ground::Zeroed => field
+        let field = Self { path, block_state };
+        match block_state {
+            BlockState::Zeroed => field
                 .fill()
-                .map_err(|error| refused("cannot write with direct I/O (O_DIRECT)", error))?,
-            Ground::Reserved => field
+                .map_err(|error| rejected("cannot write with direct I/O (O_DIRECT)", error))?,
+            BlockState::Reserved => field
                 .reserve(RESERVED_LEN * RESERVED_FIELDS)
-                .map_err(|error| refused("cannot reserve blocks", error))?,
+                .map_err(|error| rejected("cannot reserve blocks", error))?,
         }
         Ok(field)
     }
@@ -69,14 +69,14 @@ impl TestFile {
     /// Runs one probe for `time`, or until the reserved blocks run out.
     pub(super) fn measure(&mut self, probe: Probe, time: Duration) -> Result<Item, BenchError> {
         let done = match probe {
-            Probe::Append(size, ground) => {
+            Probe::Append(size, block_state) => {
                 assert_eq!(
-                    ground, self.ground,
+                    block_state, self.block_state,
                     "the append probe matches the block state of the file"
                 );
-                let (from, again) = match ground {
-                    Ground::Zeroed => (0, true),
-                    Ground::Reserved => (size as u64 * RESERVED_LEN, false),
+                let (from, again) = match block_state {
+                    BlockState::Zeroed => (0, true),
+                    BlockState::Reserved => (size as u64 * RESERVED_LEN, false),
                 };
                 let len = if again { ZEROED_LEN } else { RESERVED_LEN };
                 self.run(&Pattern {
@@ -101,14 +101,14 @@ impl TestFile {
             Probe::Read => self.run(&sequential(IoKind::Read, time)),
             other => panic!("{} is not a disk probe", other.name()),
         };
-        let (latencies, bytes, took) = done.map_err(|error| {
+        let (latencies, bytes, elapsed) = done.map_err(|error| {
             BenchError::Limits(format!(
                 "{} in {}: {error}",
                 probe.name(),
                 self.path.display()
             ))
         })?;
-        let rate = Item::rate(probe, latencies.count(), bytes, took);
+        let rate = Item::rate(probe, latencies.count(), bytes, elapsed);
         Ok(match probe {
             Probe::RestedAppend => Item::latency(probe, &latencies),
             Probe::Append(..) => Item {
@@ -159,8 +159,8 @@ impl TestFile {
         let mut flight = Flight::new(pattern);
         let mut ring = IoUring::new(pattern.depth as u32)?;
         let mut latencies = Latencies::default();
-        let began = Instant::now();
-        let deadline = began + pattern.time;
+        let started_at = Instant::now();
+        let deadline = started_at + pattern.time;
         for slot in 0..pattern.depth {
             flight.submit(&mut ring, &file, slot)?;
         }
@@ -170,7 +170,7 @@ impl TestFile {
             loop {
                 let next = ring.completion().next();
                 let Some(done) = next else { break };
-                latencies.record(flight.landed(done.user_data(), done.result(), now)?);
+                latencies.record(flight.complete_slot(done.user_data(), done.result(), now)?);
                 if now < deadline {
                     if !pattern.rest.is_zero() {
                         std::thread::sleep(pattern.rest);
@@ -180,7 +180,7 @@ impl TestFile {
             }
         }
         let bytes = latencies.count() * pattern.piece as u64;
-        Ok((latencies, bytes, began.elapsed()))
+        Ok((latencies, bytes, started_at.elapsed()))
     }
 }
 
@@ -285,7 +285,7 @@ impl<'a> Flight<'a> {
     }
 
     /// Completes the operation in `slot` and returns its latency.
-    fn landed(&mut self, slot: u64, result: i32, now: Instant) -> io::Result<Duration> {
+    fn complete_slot(&mut self, slot: u64, result: i32, now: Instant) -> io::Result<Duration> {
         self.pending -= 1;
         if result < 0 {
             return Err(io::Error::from_raw_os_error(-result));

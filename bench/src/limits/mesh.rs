@@ -84,23 +84,23 @@ fn round_trips(
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<Latencies, BenchError> {
     let (inbox, receiver) = flume::bounded::<ReplySender>(INBOX_SLOTS);
-    let refused = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
-    let answering = executor("answers").spawn(move || async move {
+    let rejected = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
+    let responding = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, answer(receiver, spinner)).await;
+        in_queue(queue, respond(receiver, spinner)).await;
     });
-    let answering = answering.map_err(|error| refused(&error))?;
+    let responding = responding.map_err(|error| rejected(&error))?;
     let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, measure_calls(inbox, spinner, done)).await
     });
     let latencies = caller
-        .map_err(|error| refused(&error))?
+        .map_err(|error| rejected(&error))?
         .join()
-        .map_err(|error| refused(&error))?;
-    answering.join().map_err(|error| refused(&error))?;
+        .map_err(|error| rejected(&error))?;
+    responding.join().map_err(|error| rejected(&error))?;
     Ok(latencies)
 }
 
@@ -131,10 +131,10 @@ pub(super) async fn in_queue<T: 'static>(
         .await
 }
 
-async fn answer(requests: flume::Receiver<ReplySender>, spinner: Spinner) {
-    while let Ok(question) = across(requests.recv_async()).await {
+async fn respond(requests: flume::Receiver<ReplySender>, spinner: Spinner) {
+    while let Ok(query) = across(requests.recv_async()).await {
         spinner.active();
-        let _ = question.try_send(());
+        let _ = query.try_send(());
     }
 }
 
@@ -143,13 +143,13 @@ async fn measure_calls(
     spinner: Spinner,
     mut done: impl FnMut(u64, Duration) -> bool,
 ) -> Latencies {
-    let (mut latencies, began) = (Latencies::default(), Instant::now());
+    let (mut latencies, started_at) = (Latencies::default(), Instant::now());
     let mut count = 0;
-    while !done(count, began.elapsed()) {
+    while !done(count, started_at.elapsed()) {
         spinner.active();
         let sent_at = Instant::now();
-        let (reply, answered) = flume::bounded(1);
-        if inbox.send_async(reply).await.is_err() || across(answered.recv_async()).await.is_err() {
+        let (reply, responded) = flume::bounded(1);
+        if inbox.send_async(reply).await.is_err() || across(responded.recv_async()).await.is_err() {
             break; // The other executor has exited. Joining it returns the error.
         }
         latencies.record(sent_at.elapsed());
@@ -164,31 +164,35 @@ fn shared_round_trips(
     done: impl FnMut(u64, Duration) -> bool + Send + 'static,
 ) -> Result<(), BenchError> {
     let (to, receiver) = shared_channel::new_bounded(INBOX_SLOTS);
-    let (answers, from) = shared_channel::new_bounded(INBOX_SLOTS);
-    let refused = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
-    let answering = executor("answers").spawn(move || async move {
+    let (responses, from) = shared_channel::new_bounded(INBOX_SLOTS);
+    let rejected = |error: &dyn std::fmt::Display| BenchError::Limits(error.to_string());
+    let responding = executor("answers").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
-        in_queue(queue, answer_shared(receiver, answers, spinner)).await;
+        in_queue(queue, respond_shared(receiver, responses, spinner)).await;
     });
-    let answering = answering.map_err(|error| refused(&error))?;
+    let responding = responding.map_err(|error| rejected(&error))?;
     let caller = executor("asks").spawn(move || async move {
         let queue = foreground();
         let spinner = Spinner::new(spin);
         in_queue(queue, measure_shared_calls(to, from, spinner, done)).await;
     });
     caller
-        .map_err(|error| refused(&error))?
+        .map_err(|error| rejected(&error))?
         .join()
-        .map_err(|error| refused(&error))?;
-    answering.join().map_err(|error| refused(&error))
+        .map_err(|error| rejected(&error))?;
+    responding.join().map_err(|error| rejected(&error))
 }
 
-async fn answer_shared(requests: SharedReceiver<()>, answers: SharedSender<()>, spinner: Spinner) {
-    let (requests, answers) = (requests.connect().await, answers.connect().await);
+async fn respond_shared(
+    requests: SharedReceiver<()>,
+    responses: SharedSender<()>,
+    spinner: Spinner,
+) {
+    let (requests, responses) = (requests.connect().await, responses.connect().await);
     while elsewhere(requests.recv()).await.is_some() {
         spinner.active();
-        if answers.send(()).await.is_err() {
+        if responses.send(()).await.is_err() {
             break;
         }
     }
@@ -201,8 +205,8 @@ async fn measure_shared_calls(
     mut done: impl FnMut(u64, Duration) -> bool,
 ) {
     let (to, from) = (to.connect().await, from.connect().await);
-    let (began, mut count) = (Instant::now(), 0);
-    while !done(count, began.elapsed()) {
+    let (started_at, mut count) = (Instant::now(), 0);
+    while !done(count, started_at.elapsed()) {
         spinner.active();
         if to.send(()).await.is_err() || elsewhere(from.recv()).await.is_none() {
             break; // The other executor has exited. Joining it returns the error.

@@ -26,7 +26,7 @@ use crate::measure::Latencies;
 use crate::usage::{BrokerProcess, Environment, Meter, Usage, file_system};
 
 pub use mesh::{MeshBy, MeshRest, mesh_round_trips};
-pub use probe::{AppendSize, Ground, Probe};
+pub use probe::{AppendSize, BlockState, Probe};
 
 /// The result of one probe.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -193,12 +193,12 @@ impl Gauge {
         time: Duration,
     ) -> Result<Item, BenchError> {
         match probe {
-            Probe::Append(_, ground) => {
-                self.on_disk(ground, move |field| field.measure(probe, time))
+            Probe::Append(_, block_state) => {
+                self.on_disk(block_state, move |field| field.measure(probe, time))
                     .await
             }
             Probe::RestedAppend | Probe::Write | Probe::Read => {
-                self.on_disk(Ground::Zeroed, move |field| field.measure(probe, time))
+                self.on_disk(BlockState::Zeroed, move |field| field.measure(probe, time))
                     .await
             }
             Probe::StreamUp | Probe::StreamDown | Probe::RoundTrip | Probe::RestedRoundTrip => {
@@ -217,9 +217,9 @@ impl Gauge {
     /// probes.
     pub(crate) async fn prepare(&mut self, probe: Probe) -> Result<(), BenchError> {
         match probe {
-            Probe::Append(_, ground) => self.on_disk(ground, |_| Ok(())).await,
+            Probe::Append(_, block_state) => self.on_disk(block_state, |_| Ok(())).await,
             Probe::RestedAppend | Probe::Write | Probe::Read => {
-                self.on_disk(Ground::Zeroed, |_| Ok(())).await
+                self.on_disk(BlockState::Zeroed, |_| Ok(())).await
             }
             _ => Ok(()),
         }
@@ -234,18 +234,18 @@ impl Gauge {
 
     async fn on_disk<T: Send + 'static>(
         &mut self,
-        ground: Ground,
+        block_state: BlockState,
         work: impl FnOnce(&mut disk::TestFile) -> Result<T, BenchError> + Send + 'static,
     ) -> Result<T, BenchError> {
-        let held = match ground {
-            Ground::Zeroed => &mut self.zeroed,
-            Ground::Reserved => &mut self.reserved,
+        let held = match block_state {
+            BlockState::Zeroed => &mut self.zeroed,
+            BlockState::Reserved => &mut self.reserved,
         };
         let (field, directory) = (held.take(), self.directory.clone());
         let (field, done) = blocking(move || {
             let mut field = match field {
                 Some(field) => field,
-                None => disk::TestFile::prepare(&directory, ground)?,
+                None => disk::TestFile::prepare(&directory, block_state)?,
             };
             let done = work(&mut field)?;
             Ok((field, done))
@@ -299,7 +299,7 @@ pub(crate) mod tests {
     fn json_has_the_names_that_scripts_read() {
         let mut latencies = Latencies::default();
         latencies.record(Duration::from_micros(80));
-        let probe = Probe::Append(AppendSize::Kib4, Ground::Zeroed);
+        let probe = Probe::Append(AppendSize::Kib4, BlockState::Zeroed);
         let limits = Limits {
             directory: "/data".into(),
             file_system: Some("ext4".to_owned()),
@@ -325,12 +325,13 @@ pub(crate) mod tests {
     fn a_row_has_both_kinds_of_blocks() {
         let mut latencies = Latencies::default();
         latencies.record(Duration::from_micros(80));
-        let item = |ground| Item::latency(Probe::Append(AppendSize::Kib4, ground), &latencies);
+        let item =
+            |block_state| Item::latency(Probe::Append(AppendSize::Kib4, block_state), &latencies);
         let limits = Limits {
             directory: "/data".into(),
             file_system: Some("ext4".to_owned()),
             seconds_each: 0.5,
-            items: vec![item(Ground::Zeroed), item(Ground::Reserved)],
+            items: vec![item(BlockState::Zeroed), item(BlockState::Reserved)],
             usage: Usage::default(),
             place: Environment::here(),
         };
@@ -352,8 +353,12 @@ pub(crate) mod tests {
             let rate = item.megabytes_per_second.unwrap_or(1.0);
             assert!(rate > 0.0, "{item:?}");
             let is_stream = matches!(probe, Probe::StreamUp | Probe::StreamDown);
-            let took = item.shard_cpu_seconds_per_gb;
-            assert_eq!(took.is_some_and(|took| took > 0.0), is_stream, "{item:?}");
+            let elapsed = item.shard_cpu_seconds_per_gb;
+            assert_eq!(
+                elapsed.is_some_and(|elapsed| elapsed > 0.0),
+                is_stream,
+                "{item:?}"
+            );
         }
         let left = std::fs::read_dir(directory.path()).unwrap().count();
         assert_eq!(left, 0, "files were left behind");

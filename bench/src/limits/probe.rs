@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// Durable writes, one at a time.
-    Append(AppendSize, Ground),
+    Append(AppendSize, BlockState),
     /// Durable 4 KiB writes to zeroed blocks, with a pause of [`REST`] between them. Models one
     /// batch at a time, where the device goes idle between writes.
     RestedAppend,
@@ -53,7 +53,7 @@ pub enum AppendSize {
 
 /// The state of the blocks before an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ground {
+pub enum BlockState {
     /// Filled with zeros, as in a recycled or prepared segment.
     Zeroed,
     /// Reserved (`fallocate`) and never written.
@@ -105,7 +105,7 @@ impl Probe {
     /// Returns all probes, in the order in which they are run and shown.
     #[must_use]
     pub fn all() -> Vec<Self> {
-        let appends = |ground| AppendSize::ALL.map(|size| Self::Append(size, ground));
+        let appends = |block_state| AppendSize::ALL.map(|size| Self::Append(size, block_state));
         let others = [
             Self::RestedAppend,
             Self::Write,
@@ -121,9 +121,9 @@ impl Probe {
             Self::MeshAwake,
             Self::MeshAsleep,
         ];
-        let appends = appends(Ground::Zeroed)
+        let appends = appends(BlockState::Zeroed)
             .into_iter()
-            .chain(appends(Ground::Reserved));
+            .chain(appends(BlockState::Reserved));
         appends.chain(others).collect()
     }
 
@@ -140,8 +140,10 @@ impl Probe {
     #[must_use]
     pub fn name(self) -> String {
         let name = match self {
-            Self::Append(size, Ground::Zeroed) => return format!("disk.append.{}", size.name()),
-            Self::Append(size, Ground::Reserved) => {
+            Self::Append(size, BlockState::Zeroed) => {
+                return format!("disk.append.{}", size.name());
+            }
+            Self::Append(size, BlockState::Reserved) => {
                 return format!("disk.append.{}{RESERVED}", size.name());
             }
             Self::RestedAppend => "disk.append.4KiB.rested",

@@ -31,11 +31,11 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Item {
 }
 
 fn repeat(probe: Probe, time: Duration, mut piece: impl FnMut(usize)) -> Item {
-    let (began, mut count) = (Instant::now(), 0);
-    while began.elapsed() < time {
+    let (started_at, mut count) = (Instant::now(), 0);
+    while started_at.elapsed() < time {
         piece(count * PIECE % FIELD);
         count += 1;
     }
     let bytes = (count * PIECE) as u64;
-    Item::rate(probe, count as u64, bytes, began.elapsed())
+    Item::rate(probe, count as u64, bytes, started_at.elapsed())
 }

@@ -72,7 +72,7 @@ pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchE
             item.map_err(|error| BenchError::Limits(format!("{}: {error}", probe.name())))
         }
     });
-    let item = client.await.map_err(|error| refused(&error))?;
+    let item = client.await.map_err(|error| rejected(&error))?;
     let spent = shard.spent.try_recv().ok();
     super::blocking(move || shard.end()).await?;
     Ok(Item {
@@ -81,7 +81,7 @@ pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchE
     })
 }
 
-fn refused(error: &dyn std::fmt::Display) -> BenchError {
+fn rejected(error: &dyn std::fmt::Display) -> BenchError {
     BenchError::Limits(format!("a bare QUIC connection: {error}"))
 }
 
@@ -96,8 +96,8 @@ async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Brok
     while Instant::now() < warm {
         send.write_all_chunks(&mut [chunk.clone()]).await?;
     }
-    let (began, mut chunks) = (Instant::now(), 0);
-    while began.elapsed() < time {
+    let (started_at, mut chunks) = (Instant::now(), 0);
+    while started_at.elapsed() < time {
         send.write_all_chunks(&mut [chunk.clone()]).await?;
         chunks += 1;
     }
@@ -105,7 +105,12 @@ async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Brok
     receive.read_to_end(0).await?;
     // The bytes in flight at the start and at the end of the measurement cancel out.
     let bytes = chunks * CHUNK as u64;
-    Ok(Item::rate(Probe::StreamUp, chunks, bytes, began.elapsed()))
+    Ok(Item::rate(
+        Probe::StreamUp,
+        chunks,
+        bytes,
+        started_at.elapsed(),
+    ))
 }
 
 async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, Broken> {
@@ -114,7 +119,7 @@ async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, Br
     let nanos = u64::try_from((time + warm_up).as_nanos())?;
     send.write_all(&[Service::Pour as u8]).await?;
     send.write_all(&nanos.to_le_bytes()).await?;
-    let (mut began, warm) = (None, Instant::now() + warm_up);
+    let (mut started_at, warm) = (None, Instant::now() + warm_up);
     let (mut bytes, mut count, mut last) = (0, 0, warm);
     loop {
         let mut chunks = [const { Bytes::new() }; CLIENT_READ];
@@ -122,15 +127,15 @@ async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, Br
             break;
         };
         last = Instant::now();
-        if began.is_some() {
+        if started_at.is_some() {
             bytes += chunks[..read].iter().map(Bytes::len).sum::<usize>();
             count += read as u64;
         } else if last >= warm {
-            began = Some(last);
+            started_at = Some(last);
         }
     }
-    let took = last - began.ok_or("the stream ended too soon")?;
-    Ok(Item::rate(Probe::StreamDown, count, bytes as u64, took))
+    let elapsed = last - started_at.ok_or("the stream ended too soon")?;
+    Ok(Item::rate(Probe::StreamDown, count, bytes as u64, elapsed))
 }
 
 async fn round_trips(
@@ -145,14 +150,14 @@ async fn round_trips(
     let warm = Instant::now() + time.mul_f64(WARM_UP);
     let end = warm + time;
     loop {
-        let began = Instant::now();
-        if began >= end {
+        let started_at = Instant::now();
+        if started_at >= end {
             return Ok(Item::latency(probe, &latencies));
         }
         send.write_chunk(message.clone()).await?;
         receive.read_exact(&mut back).await?;
-        if began >= warm {
-            latencies.record(began.elapsed());
+        if started_at >= warm {
+            latencies.record(started_at.elapsed());
         }
         if probe == Probe::RestedRoundTrip {
             // The runtime's timer is too coarse, and there is no other work to block.
@@ -178,14 +183,16 @@ impl Shard {
             .prefix("millrace-limits.")
             .tempdir()?;
         let identity =
-            ServerIdentity::in_data_dir(directory.path()).map_err(|error| refused(&error))?;
+            ServerIdentity::in_data_dir(directory.path()).map_err(|error| rejected(&error))?;
         let one = ShardCount::MIN;
         let any = std::net::SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
         let group = bind_group(any, one, &SocketOptions::default());
-        let group = group.map_err(|error| refused(&error))?;
+        let group = group.map_err(|error| rejected(&error))?;
         let socket = group.sockets.into_iter().next();
         let socket = socket.expect("a group has a socket for each shard");
-        let config = Layers::default().build().map_err(|error| refused(&error))?;
+        let config = Layers::default()
+            .build()
+            .map_err(|error| rejected(&error))?;
         let spin = config.config.shard_spin.0;
         let (stop, stopped) = flume::bounded(1);
         let (sender, spent) = flume::unbounded();
@@ -216,7 +223,7 @@ impl Shard {
             address: group.addr,
             spent,
             stop,
-            running: running.map_err(|error| refused(&error))?,
+            running: running.map_err(|error| rejected(&error))?,
         })
     }
 
@@ -227,7 +234,7 @@ impl Shard {
 
     fn end(self) -> Result<(), BenchError> {
         let _ = self.stop.send(()); // Fails only if the shard has already stopped.
-        self.running.join().map_err(|error| refused(&error))
+        self.running.join().map_err(|error| rejected(&error))
     }
 }
 
@@ -299,6 +306,6 @@ async fn read_exact(receive: &mut RecvStream, mut into: &mut [u8]) -> Result<(),
     Ok(())
 }
 
-fn per_gb(took: Duration, bytes: usize) -> f64 {
-    took.as_secs_f64() / (bytes as f64 / 1e9)
+fn per_gb(elapsed: Duration, bytes: usize) -> f64 {
+    elapsed.as_secs_f64() / (bytes as f64 / 1e9)
 }

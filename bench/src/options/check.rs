@@ -6,7 +6,7 @@ use crate::application::{MARK_LEN, MAX_VALUE_LEN, MAX_ZIPF_KEYS};
 use crate::queue::{MAX_RECORDS, NUMBER_LEN};
 
 /// A check: whether it failed, and its error message.
-type Refusal = (bool, &'static str);
+type OptionCheck = (bool, &'static str);
 
 impl TransactionsOptions {
     /// Checks that the options suit a single transactional producer.
@@ -115,7 +115,7 @@ impl Load {
     /// # Errors
     /// A message that names the invalid options and suggests a fix.
     pub fn check(&self, kind: Kind) -> Result<(), String> {
-        let refused = self
+        let rejected = self
             .sizes()
             .into_iter()
             .chain(self.clients(kind))
@@ -125,14 +125,14 @@ impl Load {
                     .into_iter()
                     .filter(|_| self.application.is_used()),
             )
-            .find(|(refused, _)| *refused);
-        match refused {
-            Some((_, why)) => Err(why.to_owned()),
+            .find(|(rejected, _)| *rejected);
+        match rejected {
+            Some((_, reason)) => Err(reason.to_owned()),
             None => Ok(()),
         }
     }
 
-    fn sizes(&self) -> [Refusal; 6] {
+    fn sizes(&self) -> [OptionCheck; 6] {
         let one = self.batch_records() == 1 && !self.application.is_used();
         let too_small = |bytes| bytes < self.record_size.to as u64;
         [
@@ -170,7 +170,7 @@ impl Load {
         ]
     }
 
-    fn clients(&self, kind: Kind) -> [Refusal; 15] {
+    fn clients(&self, kind: Kind) -> [OptionCheck; 15] {
         let consumes = kind != Kind::Produce;
         let filled = self.filled(kind);
         let kafka = self.kafka.is_some();
@@ -243,7 +243,7 @@ impl Load {
         ]
     }
 
-    fn time(&self, kind: Kind) -> [Refusal; 8] {
+    fn time(&self, kind: Kind) -> [OptionCheck; 8] {
         let reads = kind == Kind::Consume;
         let reads_back = reads && self.start(kind) == StartFrom::Beginning;
         let nothing = |of: Option<std::time::Duration>| of.is_some_and(|of| of.is_zero());
@@ -287,7 +287,7 @@ impl Load {
         ]
     }
 
-    fn application(&self, kind: Kind) -> [Refusal; 14] {
+    fn application(&self, kind: Kind) -> [OptionCheck; 14] {
         let options = &self.application;
         let topics = options.topic.len().max(self.topics.get() as usize);
         let reads = kind == Kind::Consume;
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn the_producer_limit_applies_to_each_worker() {
         let line = "produce --kafka 127.0.0.1:9 --producers 20000 --secret-file s --workers a:1";
-        assert!(checked(line).is_err_and(|why| why.contains("add --workers")));
+        assert!(checked(line).is_err_and(|reason| reason.contains("add --workers")));
         assert_eq!(checked(&format!("{line},b:1")), Ok(()));
     }
 
@@ -516,8 +516,8 @@ mod tests {
             ("produce --topic-config nonsense", "--topic-config"),
             ("produce --embedded --broker 127.0.0.1:1", "--broker"),
         ] {
-            let refused = checked(line).expect_err(line);
-            assert!(refused.contains(word), "{line}: {refused}");
+            let rejected = checked(line).expect_err(line);
+            assert!(rejected.contains(word), "{line}: {rejected}");
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::application::Activity;
 use crate::broker_settings::BrokerSettings;
 use crate::hlog::Intervals;
 use crate::limits::Reached;
-use crate::measure::{Latencies, Lost, Tally, Track};
+use crate::measure::{ClientResults, Latencies, Lost, Track};
 use crate::options::{Kind, Load, StartFrom};
 use crate::search::Ramp;
 use crate::stages::{Breakdown, ClusterStages};
@@ -30,7 +30,7 @@ use crate::usage::{Environment, Usage, file_system};
 #[derive(Debug)]
 pub struct Measured {
     /// The merged client counters.
-    pub tally: Tally,
+    pub tally: ClientResults,
     /// Wall time of the measurement.
     pub wall: Duration,
     /// CPU and memory usage during the measurement.
@@ -170,7 +170,7 @@ impl Report {
     #[must_use]
     pub fn new(mode: Kind, load: &Load, measured: &Measured) -> Self {
         let Measured {
-            tally,
+            tally: results,
             wall,
             usage,
             stages,
@@ -180,8 +180,8 @@ impl Report {
         } = measured;
         let seconds = wall.as_secs_f64();
         let counted = match mode {
-            Kind::Produce | Kind::E2e | Kind::Mixed => &tally.acked,
-            Kind::Consume => &tally.delivered,
+            Kind::Produce | Kind::E2e | Kind::Mixed => &results.acked,
+            Kind::Consume => &results.delivered,
         };
         let summary = |latencies: &Latencies| (latencies.count() > 0).then(|| latencies.into());
         let paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
@@ -196,7 +196,7 @@ impl Report {
             .map_or(window, |activity| activity.window_seconds);
         let achieved = match mode {
             Kind::Consume => per(counted.records as f64, seconds),
-            _ => per(tally.acked.arrived as f64, window),
+            _ => per(results.acked.arrived as f64, window),
         };
         let achieved = target_rate.map(|_: u32| achieved);
         let gigabytes = counted.bytes as f64 / 1e9;
@@ -221,25 +221,25 @@ impl Report {
             bytes: counted.bytes,
             records_per_second: per(counted.records as f64, seconds),
             megabytes_per_second: per(counted.bytes as f64 / 1e6, seconds),
-            ack_latency: summary(&tally.acked.latencies),
-            end_to_end_latency: summary(&tally.delivered.latencies),
-            send_delay: summary(&tally.send_delay),
-            generator_pause_us: Some(as_micros(tally.generator_pause)),
-            produced: Throughput::new(&tally.acked, seconds),
-            consumed: Throughput::new(&tally.delivered, seconds),
-            lost: tally.lost,
+            ack_latency: summary(&results.acked.latencies),
+            end_to_end_latency: summary(&results.delivered.latencies),
+            send_delay: summary(&results.send_delay),
+            generator_pause_us: Some(as_micros(results.generator_pause)),
+            produced: Throughput::new(&results.acked, seconds),
+            consumed: Throughput::new(&results.delivered, seconds),
+            lost: results.lost,
             ramp: None,
             sweep: Vec::new(),
             application: activity.clone(),
             notes: Vec::new(),
             intervals: load.hlog.is_some().then(|| Intervals {
                 start: *start,
-                acked: tally.acked.series.clone(),
-                delivered: tally.delivered.series.clone(),
+                acked: results.acked.series.clone(),
+                delivered: results.delivered.series.clone(),
             }),
             limits: None,
-            ack_series: points(&tally.acked.series, *wall),
-            delivered_series: points(&tally.delivered.series, *wall),
+            ack_series: points(&results.acked.series, *wall),
+            delivered_series: points(&results.delivered.series, *wall),
             usage: usage.clone(),
             broker_cpu_seconds_per_gb: usage.broker.filter(|_| counted.bytes > 0).map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
@@ -250,7 +250,7 @@ impl Report {
             made_at: SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |time| time.as_secs()),
-            errors: tally.errors.clone(),
+            errors: results.errors.clone(),
         }
     }
 

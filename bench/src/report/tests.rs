@@ -20,11 +20,11 @@ pub(crate) fn load(arguments: &[&str]) -> Load {
 /// Returns synthetic measurements for 3.5 seconds: one batch of ten 100-byte records per
 /// millisecond, each a microsecond slower than the previous one.
 pub(crate) fn measured() -> Measured {
-    let mut tally = Tally::default();
+    let mut results = ClientResults::default();
     for batch in 0..3_500 {
         let due = Duration::from_millis(batch);
         let latency = Duration::from_micros(1 + batch);
-        tally.acked.count(due, 10, 1_000, Some(latency));
+        results.acked.count(due, 10, 1_000, Some(latency));
     }
     let usage = Usage {
         seconds: 3.5,
@@ -49,7 +49,7 @@ pub(crate) fn measured() -> Measured {
             .collect(),
     };
     Measured {
-        tally,
+        tally: results,
         wall: Duration::from_millis(3_500),
         usage,
         start: UNIX_EPOCH,
@@ -70,7 +70,7 @@ fn a_missed_rate_is_reported() {
     assert!(report.to_string().contains("NOT reached"));
     let load = self::load(&["produce", "--rate", "10400"]);
     let report = Report::new(Kind::Produce, &load, &measured());
-    assert!(!report.fell_short());
+    assert!(!report.missed_rate());
 }
 
 #[test]

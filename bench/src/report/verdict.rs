@@ -1,6 +1,6 @@
 //! Decides whether a run succeeded, and which warnings qualify its results.
 
-use millrace_latency::words::micros;
+use millrace_latency::display::micros;
 
 use super::Report;
 use crate::usage::is_in_memory;
@@ -14,7 +14,7 @@ const NOTABLE_DELAY_US: f64 = 20_000.0;
 impl Report {
     /// Returns whether an open loop missed its rate by more than 5 %.
     #[must_use]
-    pub fn fell_short(&self) -> bool {
+    pub fn missed_rate(&self) -> bool {
         self.target_rate
             .is_some_and(|rate| self.records_per_second < f64::from(rate) * REACHED)
     }
@@ -40,17 +40,21 @@ impl Report {
             ));
         }
         let delay = self.send_delay.as_ref()?.p99_us;
-        let why = "producers waited for --in-flight, a full buffer or the CPU";
-        explains(delay, latency.p99_us)
-            .then(|| format!("records were SENT LATE, by {} at p99: {why}", micros(delay)))
+        let reason = "producers waited for --in-flight, a full buffer or the CPU";
+        explains(delay, latency.p99_us).then(|| {
+            format!(
+                "records were SENT LATE, by {} at p99: {reason}",
+                micros(delay)
+            )
+        })
     }
 
     /// Returns whether the run succeeded: no errors, no losses, the rate was reached and, in a
     /// ramp, some rate met the bound.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_successful(&self) -> bool {
         let kept = self.ramp.as_ref().is_none_or(|of| of.highest.is_some());
-        self.errors.is_empty() && self.lost.is_none() && !self.fell_short() && kept
+        self.errors.is_empty() && self.lost.is_none() && !self.missed_rate() && kept
     }
 
     /// Returns warnings that qualify the results, one sentence each: a missed rate, a lost broker,
@@ -73,7 +77,7 @@ impl Report {
         if self.application.is_some() && !self.errors.is_empty() {
             caveats.push("the run had ERRORS, which are listed below".to_owned());
         }
-        if let (true, Some(rate)) = (self.fell_short(), self.target_rate) {
+        if let (true, Some(rate)) = (self.missed_rate(), self.target_rate) {
             let reached = self.records_per_second;
             let percent = 100.0 * reached / f64::from(rate);
             caveats.push(format!(
@@ -86,7 +90,7 @@ impl Report {
             ));
         }
         caveats.extend(self.delay_caveat());
-        if self.fell_short()
+        if self.missed_rate()
             && self
                 .load
                 .get("batches in flight")

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use millrace_config::checks;
 use millrace_config::config::Config;
 use millrace_model::BrokerId;
-use millrace_shard::audit::Trail;
+use millrace_shard::audit::AuditFile;
 use millrace_shard::shard::Switchboard;
 use millrace_shard::shard::mesh::Message;
 
@@ -82,7 +82,7 @@ impl Broker {
         let endpoints = registration::endpoints(&config, &addresses)?;
         let certificates = CertificateLoader::load(&config)?;
         let (stores, store_threads) = SharedStores::open(&config, shards)?;
-        let trail = Arc::new(Trail::new(broker));
+        let trail = Arc::new(AuditFile::new(broker));
         let all_inputs = SharedShardInputs {
             shards,
             broker,
@@ -97,7 +97,7 @@ impl Broker {
             cluster_id: data_dir.cluster_id().into(),
             stores,
             config: Arc::new(config),
-            trail: Arc::clone(&trail),
+            audit_file: Arc::clone(&trail),
             dev,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
         };
@@ -142,7 +142,7 @@ impl Broker {
             data_dir,
             inboxes,
             threads,
-            trail,
+            audit_file: trail,
             _watchdog: watchdog,
             _store_threads: store_threads,
             _reader_memory: reader_memory,

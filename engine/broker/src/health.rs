@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Timeout of the check. A healthy broker responds within milliseconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of response bytes read. A normal response has a few lines.
-const LONGEST_ANSWER: u64 = 64 << 10;
+const MAX_RESPONSE_BYTES: u64 = 64 << 10;
 
 /// A broker's readiness response.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,14 +24,14 @@ pub(crate) struct Readiness {
 /// # Errors
 /// The connection fails, the request times out, or the response is not HTTP.
 pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
-    let mut stream = TcpStream::connect_timeout(&pages, ANSWER_TIMEOUT)?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    let mut stream = TcpStream::connect_timeout(&pages, RESPONSE_TIMEOUT)?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     let request = format!("GET /readyz HTTP/1.1\r\nHost: {pages}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
-    let mut answer = Vec::new();
-    stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
-    understand(&String::from_utf8_lossy(&answer)).ok_or_else(|| {
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+    understand(&String::from_utf8_lossy(&response)).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "the response is not from a broker",
@@ -39,8 +39,8 @@ pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
     })
 }
 
-fn understand(answer: &str) -> Option<Readiness> {
-    let (head, text) = answer.split_once("\r\n\r\n")?;
+fn understand(response: &str) -> Option<Readiness> {
+    let (head, text) = response.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?;
     Some(Readiness {
         ready: status == "200",
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_http_status_determines_readiness() {
-        let answer = |status: &str| {
+        let respond = |status: &str| {
             understand(&format!(
                 "HTTP/1.1 {status}\r\nContent-Length: 6\r\n\r\nready\n"
             ))
@@ -66,14 +66,14 @@ mod tests {
                 text: "ready\n".to_owned(),
             })
         };
-        assert_eq!(answer("200 OK"), ready(true));
-        assert_eq!(answer("503 Service Unavailable"), ready(false));
+        assert_eq!(respond("200 OK"), ready(true));
+        assert_eq!(respond("503 Service Unavailable"), ready(false));
     }
 
     #[test]
     fn an_invalid_page_is_not_a_response() {
-        for answer in ["", "HTTP/1.1 200 OK\r\n", "SSH-2.0-server\r\n\r\n"] {
-            assert_eq!(understand(answer), None, "{answer:?}");
+        for response in ["", "HTTP/1.1 200 OK\r\n", "SSH-2.0-server\r\n\r\n"] {
+            assert_eq!(understand(response), None, "{response:?}");
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::broker::{Broker, cores};
 use crate::reload::Reloader;
 use crate::{dev, health, supervisor};
 use millrace_config::checks::kernel::Kernel;
-use millrace_config::checks::{self, Facts, Finding, Severity};
+use millrace_config::checks::{self, Finding, HostInfo, Severity};
 use millrace_config::command_line::{DevOptions, Invocation, Task, environment};
 use millrace_config::config::{Config, Effective, Resources};
 use millrace_config::signals::Signals;
@@ -75,16 +75,16 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let effective = match invocation.configure(environment()) {
         Ok(effective) => effective,
-        Err(error) => return complain(&error.to_string(), MISCONFIGURED),
+        Err(error) => return report_error(&error.to_string(), MISCONFIGURED),
     };
     if matches!(invocation.task, Task::Serve | Task::Check)
         && let Err(error) = otlp::check(&effective.config)
     {
-        return complain(&error, MISCONFIGURED);
+        return report_error(&error, MISCONFIGURED);
     }
     if invocation.task != Task::Serve {
-        for remark in &effective.remarks {
-            write_error(&format!("warning: {remark}\n"));
+        for warning in &effective.warnings {
+            write_error(&format!("warning: {warning}\n"));
         }
     }
     match invocation.task {
@@ -110,7 +110,7 @@ fn serve_test(invocation: &Invocation, options: &DevOptions) -> ExitCode {
         Err(dev::Failure::Unfit(error)) => (error, UNFIT),
     };
     dev::print_json(&DevError { error: &error });
-    complain(&error, code)
+    report_error(&error, code)
 }
 
 fn salt_password(mechanism: ScramMechanism, iterations: NonZeroU32, salt: &str) -> ExitCode {
@@ -119,14 +119,14 @@ fn salt_password(mechanism: ScramMechanism, iterations: NonZeroU32, salt: &str) 
             let password = Secret::from(text);
             print(salted_password(mechanism, &password, salt.as_bytes(), iterations).expose())
         }
-        Err(error) => complain(&format!("cannot read the password: {error}"), FAILED),
+        Err(error) => report_error(&format!("cannot read the password: {error}"), FAILED),
     }
 }
 
 fn write_manual(into: &Path) -> ExitCode {
     match command_line::write_manual(into) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => complain(
+        Err(error) => report_error(
             &format!("cannot write to {}: {error}", into.display()),
             FAILED,
         ),
@@ -136,13 +136,13 @@ fn write_manual(into: &Path) -> ExitCode {
 fn health(config: &Config) -> ExitCode {
     let Some(address) = config.http.0.filter(|address| address.port() != 0) else {
         let text = "the http setting has no port to query; use the same value as the broker";
-        return complain(text, MISCONFIGURED);
+        return report_error(text, MISCONFIGURED);
     };
     let address = announce::reachable(address);
     match health::fetch_readiness(address) {
         Ok(health::Readiness { ready: true, text }) => print(text),
-        Ok(health::Readiness { text, .. }) => complain(text.trim_end(), UNHEALTHY),
-        Err(error) => complain(&format!("{address} does not answer: {error}"), UNHEALTHY),
+        Ok(health::Readiness { text, .. }) => report_error(text.trim_end(), UNHEALTHY),
+        Err(error) => report_error(&format!("{address} does not answer: {error}"), UNHEALTHY),
     }
 }
 
@@ -156,7 +156,7 @@ fn resources() -> Resources {
 fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
     checks::raise_limits();
     let shortfall = effective.fit(resources).err();
-    let mut findings = checks::evaluate(&Facts::gather(&effective.config), &effective.config);
+    let mut findings = checks::evaluate(&HostInfo::gather(&effective.config), &effective.config);
     findings.extend(shortfall.as_ref().map(checks::evaluate_memory));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     findings
@@ -194,7 +194,7 @@ fn tune(config: &Config, as_json: bool) -> ExitCode {
 fn tune_files(config: &Config, root: &Path) -> ExitCode {
     match tune::Findings::of(&tune::Host::this(), config).write_files(root) {
         Ok(summary) => print(summary),
-        Err(error) => complain(&error.to_string(), FAILED),
+        Err(error) => report_error(&error.to_string(), FAILED),
     }
 }
 
@@ -210,7 +210,8 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let (sender, events) = flume::unbounded();
     let started = prepare(&mut effective, &resources, sender.clone()).and_then(|()| {
         probe::listen(&effective.config);
-        Broker::start(effective.config.clone()).map_err(|error| complain(&error.to_string(), UNFIT))
+        Broker::start(effective.config.clone())
+            .map_err(|error| report_error(&error.to_string(), UNFIT))
     });
     let broker = match started {
         Ok(broker) => broker,
@@ -230,7 +231,7 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
             tracing::info!("stopped");
             ExitCode::SUCCESS
         }
-        Err(error) => complain(&format!("the shutdown was not clean: {error}"), FAILED),
+        Err(error) => report_error(&format!("the shutdown was not clean: {error}"), FAILED),
     }
 }
 
@@ -248,9 +249,9 @@ fn prepare(
     Signals::block()
         .and_then(|signals| signals.log_fatal(millrace_config::logging::crash_format(effective)))
         .and_then(|signals| signals.listen(notify))
-        .map_err(|error| complain(&format!("cannot wait for signals: {error}"), FAILED))?;
-    for remark in &effective.remarks {
-        tracing::warn!("{remark}");
+        .map_err(|error| report_error(&format!("cannot wait for signals: {error}"), FAILED))?;
+    for warning in &effective.warnings {
+        tracing::warn!("{warning}");
     }
     let configured = effective.config.clone();
     let findings = examine(effective, resources);
@@ -258,7 +259,7 @@ fn prepare(
         write_error(&format!("{finding}\n"));
     }
     if !is_fit(&findings) {
-        return Err(complain("this machine cannot serve; see above", UNFIT));
+        return Err(report_error("this machine cannot serve; see above", UNFIT));
     }
     log_fitted(&configured, &effective.config, resources);
     Ok(())
@@ -291,7 +292,7 @@ fn print(text: impl AsRef<[u8]>) -> ExitCode {
     }
 }
 
-fn complain(text: &str, code: u8) -> ExitCode {
+fn report_error(text: &str, code: u8) -> ExitCode {
     write_error(&format!("error: {text}\n"));
     ExitCode::from(code)
 }

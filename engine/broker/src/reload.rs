@@ -69,8 +69,8 @@ impl Reloader {
             );
             return;
         }
-        for remark in &next.remarks {
-            tracing::warn!("{remark}");
+        for warning in &next.warnings {
+            tracing::warn!("{warning}");
         }
         logging::configure(&next);
         // Changing how brokers authenticate each other requires a restart, and so do its files.
@@ -80,7 +80,7 @@ impl Reloader {
             updated.tls_key = self.in_force.tls_key.clone();
             updated.tls_ca = self.in_force.tls_ca.clone();
         }
-        self.take_up(broker, updated);
+        self.apply_reload(broker, updated);
         let left = differences(&self.in_force, &next.config);
         if !left.is_empty() {
             let names = left.join(", ");
@@ -88,7 +88,7 @@ impl Reloader {
         }
     }
 
-    fn take_up(&mut self, broker: &RunningBroker, updated: Config) {
+    fn apply_reload(&mut self, broker: &RunningBroker, updated: Config) {
         let changed = differences(&self.in_force, &updated);
         // Apply even if nothing changed, because the referenced files may have new content.
         let outranked = broker.reconfigure(&updated);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use millrace_model::ShardId;
 use millrace_net::pauses::MIN_PAUSE;
-use millrace_net::task_watch::{Doing, TaskWatch};
+use millrace_net::task_watch::{TaskActivity, TaskWatch};
 
 use pauses::PauseMonitor;
 
@@ -33,9 +33,9 @@ pub(crate) struct Watchdog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StallEvent {
     /// A task has been running for this long without yielding.
-    Stalled(ShardId, Doing, Duration),
+    Stalled(ShardId, TaskActivity, Duration),
     /// The stalled task yielded after approximately this long.
-    WentOn(ShardId, Doing, Duration),
+    WentOn(ShardId, TaskActivity, Duration),
 }
 
 /// A shard's state from earlier polls.
@@ -44,7 +44,7 @@ struct ShardState {
     turn: u64,
     since: Instant,
     /// The task that was running when the stall was detected.
-    stalled: Option<Doing>,
+    stalled: Option<TaskActivity>,
 }
 
 impl Watchdog {
@@ -75,7 +75,7 @@ impl Watchdog {
                         .for_each(|it| it.since += now - due);
                 }
                 for ((shard, task_watch), known) in (0..).zip(&task_watches).zip(&mut known) {
-                    if let Some(sight) = look(ShardId(shard), task_watch, known, now, bound) {
+                    if let Some(sight) = poll_shard(ShardId(shard), task_watch, known, now, bound) {
                         notify(sight);
                     }
                 }
@@ -91,23 +91,23 @@ impl Watchdog {
 }
 
 /// Polls one shard.
-fn look(
+fn poll_shard(
     shard: ShardId,
     task_watch: &TaskWatch,
     known: &mut Option<ShardState>,
     now: Instant,
     bound: Duration,
 ) -> Option<StallEvent> {
-    let (turn, doing) = (task_watch.turn(), task_watch.doing());
+    let (turn, activity) = (task_watch.turn(), task_watch.current_activity());
     let runs = turn % 2 == 1 && task_watch.turn() == turn;
     if let Some(same) = known.as_mut().filter(|known| known.turn == turn) {
         let lasts = now.saturating_duration_since(same.since);
         if !runs || same.stalled.is_some() || lasts < bound {
             return None;
         }
-        same.stalled = Some(doing);
+        same.stalled = Some(activity);
         task_watch.count_stall();
-        return Some(StallEvent::Stalled(shard, doing, lasts));
+        return Some(StallEvent::Stalled(shard, activity, lasts));
     }
     let before = known.replace(ShardState {
         turn,
@@ -118,24 +118,24 @@ fn look(
     let lasted = now.saturating_duration_since(before.since);
     before
         .stalled
-        .map(|doing| StallEvent::WentOn(shard, doing, lasted))
+        .map(|activity| StallEvent::WentOn(shard, activity, lasted))
 }
 
 /// Logs a watchdog event.
 pub(crate) fn log(sight: StallEvent) {
     let field = tracing::field::display;
     match sight {
-        StallEvent::Stalled(shard, doing, lasts) => tracing::warn!(
+        StallEvent::Stalled(shard, activity, lasts) => tracing::warn!(
             %shard,
-            task = doing.work.name(),
-            log = doing.log.map(field),
+            task = activity.work.name(),
+            log = activity.log.map(field),
             stalled_ms = lasts.as_millis(),
             "a task is blocking its shard without yielding"
         ),
-        StallEvent::WentOn(shard, doing, lasted) => tracing::warn!(
+        StallEvent::WentOn(shard, activity, lasted) => tracing::warn!(
             %shard,
-            task = doing.work.name(),
-            log = doing.log.map(field),
+            task = activity.work.name(),
+            log = activity.log.map(field),
             stalled_ms = lasted.as_millis(),
             "the task has yielded and its shard continues"
         ),
@@ -193,16 +193,17 @@ mod tests {
             let stall = async move { notice.recv_timeout(TIMEOUT).unwrap() };
             spawn(Class::Foreground, named(Work::RemoveLog.on(LOG), stall)).await;
         });
-        let StallEvent::Stalled(shard, doing, lasts) = seen.recv_timeout(TIMEOUT).unwrap() else {
+        let StallEvent::Stalled(shard, activity, lasts) = seen.recv_timeout(TIMEOUT).unwrap()
+        else {
             panic!("it cannot go on before it has stalled");
         };
-        assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));
+        assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert!(lasts >= BOUND);
         noticed.send(()).unwrap();
-        let StallEvent::WentOn(shard, doing, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
+        let StallEvent::WentOn(shard, activity, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
             panic!("a stall is told once");
         };
-        assert_eq!((shard, doing), (ShardId(1), Work::RemoveLog.on(LOG)));
+        assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert_eq!(counted.stalls(), 1);
         drop(wake);
         staller.unwrap().join().unwrap();

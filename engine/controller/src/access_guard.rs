@@ -4,7 +4,7 @@
 //! or ACL that the other deletes. Only the quorum leader sees both requests.
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, ClusterRequest};
 
 /// The deletions that a broker rejects as the quorum leader.
@@ -18,7 +18,11 @@ pub struct AccessGuard {
 
 impl AccessGuard {
     /// Rejects a request that would remove the last user or ACL of `cluster`, if that must stay.
-    pub(crate) fn check(self, cluster: &Cluster, request: &ClusterRequest) -> Result<(), Refusal> {
+    pub(crate) fn check(
+        self,
+        cluster: &Cluster,
+        request: &ClusterRequest,
+    ) -> Result<(), Rejection> {
         let has_acls = || cluster.acls().next().is_some();
         let last = match request {
             ClusterRequest::AlterUser { name, changes }
@@ -44,6 +48,6 @@ impl AccessGuard {
         let message = format!(
             "the last {last} cannot be deleted, because access control on the controller depends on it"
         );
-        Err(Refusal::new(ErrorCode::InvalidRequest, message))
+        Err(Rejection::new(ErrorCode::InvalidRequest, message))
     }
 }

@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::Plan;
 use millrace_replication::cluster::{
     Cluster, ClusterRequest, Command, CommandResult, LARGE_METADATA, MetadataChange,
-    PartitionOutcome, PeerAnswer, PeerRequest, VoterChange,
+    PartitionOutcome, PeerRequest, PeerResponse, VoterChange,
 };
 use millrace_replication::quorum::{
-    Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalId, Refused,
+    Index, Input, MAX_COMMAND_LEN, Membership, MembershipChange, ProposalError, ProposalId,
 };
 
 use super::core::Core;
-use super::inquiries::reported;
 use super::projection::Projection;
 use super::state::balancing::LoadRequest;
 use super::state::later;
 use super::state::lifecycle::OwnProposal;
 use super::state::pending_changes::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
 use super::state::replies::{Outcome, PeerReply};
+use super::status_requests::reported;
 
 /// Total timeout for a change, including retries. An election takes at most one second.
 const CHANGE_TIMEOUT_MS: u64 = 10_000;
@@ -62,14 +62,14 @@ impl Core {
             after: ProposalId::default(),
             again,
         };
-        if let Some(refusal) = self.refuses_all() {
-            self.answer(now, pending, self.applied(), Err(refusal));
+        if let Some(rejection) = self.rejects_all() {
+            self.respond(now, pending, self.applied(), Err(rejection));
         } else if self.pending_changes.len() >= MAX_PENDING_CHANGES {
-            let refusal = Refusal::new(
+            let rejection = Rejection::new(
                 ErrorCode::RequestTimedOut,
                 "too many pending metadata changes; try again",
             );
-            self.answer(now, pending, self.applied(), Err(refusal));
+            self.respond(now, pending, self.applied(), Err(rejection));
         } else {
             self.pending_changes.waiting.push_back(pending);
         }
@@ -91,29 +91,29 @@ impl Core {
         match PeerRequest::from_bytes(request) {
             Err(error) => {
                 tracing::warn!(%from, %error, "invalid request from another controller");
-                let refusal = Refusal::new(ErrorCode::InvalidRequest, error.to_string());
-                let _ = reply.try_send(Err(refusal));
+                let rejection = Rejection::new(ErrorCode::InvalidRequest, error.to_string());
+                let _ = reply.try_send(Err(rejection));
             }
             Ok(PeerRequest::Compare(theirs)) => {
-                let answer = self.compare(now, from, theirs);
-                let _ = reply.try_send(Ok(answer.to_bytes().into()));
+                let response = self.compare(now, from, theirs);
+                let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(_) if self.is_foreign_broker(from) => {
-                let refusal = self.refuse_foreign_broker(from).err();
-                let _ = reply.try_send(Err(refusal.unwrap_or_else(timed_out)));
+                let rejection = self.reject_foreign_broker(from).err();
+                let _ = reply.try_send(Err(rejection.unwrap_or_else(timed_out)));
             }
             Ok(PeerRequest::Heartbeat(beat)) => {
-                let answer = self.handle_heartbeat(now, from, beat);
-                let _ = reply.try_send(Ok(answer.to_bytes().into()));
+                let response = self.handle_heartbeat(now, from, beat);
+                let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::Condition) => {
-                let answer = PeerAnswer::Condition(self.peer_condition(from));
-                let _ = reply.try_send(Ok(answer.to_bytes().into()));
+                let response = PeerResponse::Condition(self.peer_condition(from));
+                let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::Load) => self.balancing.load_request = Some(LoadRequest::Peer(reply)),
             Ok(PeerRequest::Introduce) => {
-                let answer = PeerAnswer::Introduction(self.introduction());
-                let _ = reply.try_send(Ok(answer.to_bytes().into()));
+                let response = PeerResponse::Introduction(self.introduction());
+                let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(PeerRequest::MetadataChange { change, again }) => match check_peer(from, &change) {
                 Ok(()) => {
@@ -121,12 +121,12 @@ impl Core {
                     // The next tick handles it in one batch with the other new changes.
                     return self.queue_change(now, change, ChangeOrigin::Peer(reply), again);
                 }
-                Err(refusal) => respond_to_peer(&reply, self.applied(), Err(refusal)),
+                Err(rejection) => respond_to_peer(&reply, self.applied(), Err(rejection)),
             },
             Ok(PeerRequest::Status) => match self.report(now) {
                 Some(report) => {
-                    let answer = PeerAnswer::Status(report);
-                    let _ = reply.try_send(Ok(answer.to_bytes().into()));
+                    let response = PeerResponse::Status(report);
+                    let _ = reply.try_send(Ok(response.to_bytes().into()));
                 }
                 None => respond_to_peer(&reply, self.applied(), Err(self.leads_not())),
             },
@@ -135,22 +135,25 @@ impl Core {
     }
 
     /// Handles the response to a call to another controller, or its failure.
-    pub(super) fn called(&mut self, now: Timestamp, id: u64, result: Result<Bytes, Refusal>) {
+    pub(super) fn called(&mut self, now: Timestamp, id: u64, result: Result<Bytes, Rejection>) {
         let result = result.and_then(|bytes| {
             let code = ErrorCode::UnknownServerError;
-            PeerAnswer::from_bytes(&bytes).map_err(|error| Refusal::new(code, error.to_string()))
+            PeerResponse::from_bytes(&bytes)
+                .map_err(|error| Rejection::new(code, error.to_string()))
         });
         if let Some((to, pending)) = self.pending_changes.called.remove(&id) {
             match result {
-                Ok(PeerAnswer::Outcome { outcome, .. }) if is_not_controller(&outcome) => {
+                Ok(PeerResponse::Outcome { outcome, .. }) if is_not_controller(&outcome) => {
                     self.misdirected(now, Some(to));
-                    self.try_again(now, pending);
+                    self.retry(now, pending);
                 }
-                Ok(PeerAnswer::Outcome { at, outcome }) => self.answer(now, pending, at, outcome),
+                Ok(PeerResponse::Outcome { at, outcome }) => {
+                    self.respond(now, pending, at, outcome)
+                }
                 Ok(_) | Err(_) => {
                     tracing::debug!(%to, "the outcome of a forwarded change is unknown");
                     self.misdirected(now, Some(to));
-                    self.try_again(
+                    self.retry(
                         now,
                         Pending {
                             again: true,
@@ -159,15 +162,15 @@ impl Core {
                     );
                 }
             }
-        } else if let Some(reply) = self.inquiries.remove(&id) {
+        } else if let Some(reply) = self.status_requests.remove(&id) {
             let _ = reply.try_send(reported(result));
         } else if let Some(broker) = self.load_callee(id) {
             self.load_received(broker, result);
-        } else if !self.met(now, id, &result)
+        } else if !self.handle_discovery_response(now, id, &result)
             && !self.compared(now, id, &result)
-            && !self.condition_answered(now, id, &result)
+            && !self.handle_condition_response(now, id, &result)
         {
-            self.beat_answered(now, id, result);
+            self.handle_heartbeat_response(now, id, result);
         }
         self.advance_changes(now);
     }
@@ -187,7 +190,7 @@ impl Core {
                 Some(leader) if leader == self.identity().broker => {
                     self.validate_and_propose(now, pending)
                 }
-                leader => self.pass_on(now, pending, leader),
+                leader => self.forward_change(now, pending, leader),
             }
         }
         if self.pending_changes.proposed.is_empty() {
@@ -211,11 +214,11 @@ impl Core {
             return;
         }
         if self.is_full() {
-            let refusal = Refusal::new(
+            let rejection = Rejection::new(
                 ErrorCode::KafkaStorageError,
                 "no space is left for the metadata; try again",
             );
-            self.answer(now, pending, self.applied(), Err(refusal));
+            self.respond(now, pending, self.applied(), Err(rejection));
             return;
         }
         let command = match &pending.change {
@@ -245,15 +248,15 @@ impl Core {
                 self.pending_changes.deletions.record(&command);
                 self.pending_changes.projection.proposed(id, command);
             }
-            Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
+            Err(rejection) => self.respond(now, pending, self.applied(), Err(rejection)),
         }
     }
 
     /// Returns the command for a request, or the reason to reject it. Returns `None` if the result
     /// depends on pending proposals.
-    fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Refusal>> {
-        if let Err(refusal) = self.pending_changes.deletions.check(request) {
-            return Some(Err(refusal));
+    fn plan(&mut self, request: &ClusterRequest) -> Option<Result<Command, Rejection>> {
+        if let Err(rejection) = self.pending_changes.deletions.check(request) {
+            return Some(Err(rejection));
         }
         let guard = self.identity().access_guard;
         let latest = self.balancing.plan.as_deref();
@@ -269,9 +272,9 @@ impl Core {
             ..
         } = &mut self.pending_changes;
         let projected = projection.cluster(&committed, |id| proposed.contains_key(&id));
-        let mut refusal = match plan(&projected) {
+        let mut rejection = match plan(&projected) {
             Ok(command) => return Some(Ok(command)),
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
         let may_raise = request.has_limits() && self.are_members_registered();
         let raised = |cluster: &Cluster| cluster.with_large_limits().filter(|_| may_raise);
@@ -280,11 +283,11 @@ impl Core {
                 self.raise_limits();
                 return None;
             }
-            Some(Err(other)) => refusal = other,
+            Some(Err(other)) => rejection = other,
             None => {}
         }
         if !self.has_proposals() {
-            return Some(Err(refusal));
+            return Some(Err(rejection));
         }
         // Only committed state may cause a client's request to be rejected.
         let committed = raised(&committed).unwrap_or(committed);
@@ -367,12 +370,12 @@ impl Core {
         pending.any(|it| matches!(it.change, MetadataChange::Command(Command::Reassign { .. })))
     }
 
-    fn pass_on(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
+    fn forward_change(&mut self, now: Timestamp, pending: Pending, leader: Option<BrokerId>) {
         match (&pending.from, leader) {
             (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
             (ChangeOrigin::Peer(_), _) => {
-                let refusal = self.leads_not();
-                self.answer(now, pending, self.applied(), Err(refusal));
+                let rejection = self.leads_not();
+                self.respond(now, pending, self.applied(), Err(rejection));
             }
             (_, Some(to)) => self.forward(now, pending, to),
             (_, None) => self.pending_changes.waiting.push_back(pending),
@@ -386,11 +389,11 @@ impl Core {
         };
         let len = request.to_bytes().len();
         if len > MAX_FORWARDED_LEN {
-            let refusal = Refusal::new(
+            let rejection = Rejection::new(
                 ErrorCode::PolicyViolation,
-                Refused::TooLong { len }.to_string(),
+                ProposalError::TooLong { len }.to_string(),
             );
-            return self.answer(now, pending, self.applied(), Err(refusal));
+            return self.respond(now, pending, self.applied(), Err(rejection));
         }
         let id = self.call(to, &request, CALL_TIMEOUT);
         self.pending_changes.called.insert(id, (to, pending));
@@ -411,34 +414,42 @@ impl Core {
         outcome: Outcome,
     ) {
         if let Some(pending) = self.pending_changes.proposed.remove(&id) {
-            self.answer(now, pending, at, outcome);
+            self.respond(now, pending, at, outcome);
         }
     }
 
     /// Handles a proposal that was rejected or whose outcome is unknown.
-    pub(super) fn change_refused(&mut self, now: Timestamp, id: ProposalId, why: Refused) {
+    pub(super) fn change_rejected(
+        &mut self,
+        now: Timestamp,
+        id: ProposalId,
+        reason: ProposalError,
+    ) {
         let Some(pending) = self.pending_changes.proposed.remove(&id) else {
             return;
         };
-        match why {
-            Refused::NotLeader { .. } | Refused::Superseded | Refused::Busy | Refused::NotReady => {
-                self.try_again(now, pending);
+        match reason {
+            ProposalError::NotLeader { .. }
+            | ProposalError::Superseded
+            | ProposalError::Busy
+            | ProposalError::NotReady => {
+                self.retry(now, pending);
             }
-            Refused::Unknown => self.try_again(
+            ProposalError::Unknown => self.retry(
                 now,
                 Pending {
                     again: true,
                     ..pending
                 },
             ),
-            why => {
-                let refusal = Refusal::new(ErrorCode::PolicyViolation, why.to_string());
-                self.answer(now, pending, self.applied(), Err(refusal));
+            reason => {
+                let rejection = Rejection::new(ErrorCode::PolicyViolation, reason.to_string());
+                self.respond(now, pending, self.applied(), Err(rejection));
             }
         }
     }
 
-    pub(super) fn try_again(&mut self, now: Timestamp, pending: Pending) {
+    pub(super) fn retry(&mut self, now: Timestamp, pending: Pending) {
         let not_before = later(now, RETRY_MS);
         self.pending_changes.waiting.push_back(Pending {
             not_before,
@@ -483,17 +494,23 @@ impl Core {
             .extract_if(.., |it| now >= it.deadline)
             .collect();
         for WithheldOutcome { reply, .. } in withheld {
-            let _ = reply.try_send(Err(Refusal::new(
+            let _ = reply.try_send(Err(Rejection::new(
                 ErrorCode::RequestTimedOut,
                 "the change was committed, but this broker has not applied it yet",
             )));
         }
         for pending in expired {
-            self.answer(now, pending, self.applied(), Err(timed_out()));
+            self.respond(now, pending, self.applied(), Err(timed_out()));
         }
     }
 
-    pub(super) fn answer(&mut self, now: Timestamp, pending: Pending, at: Index, outcome: Outcome) {
+    pub(super) fn respond(
+        &mut self,
+        now: Timestamp,
+        pending: Pending,
+        at: Index,
+        outcome: Outcome,
+    ) {
         let Pending {
             change,
             from,
@@ -541,8 +558,8 @@ impl Core {
     }
 
     /// Rejects all pending changes after this node has failed.
-    pub(super) fn refuse_all(&mut self) {
-        let Some(refusal) = self.refuses_all() else {
+    pub(super) fn reject_all(&mut self) {
+        let Some(rejection) = self.rejects_all() else {
             return;
         };
         let pending_changes = std::mem::take(&mut self.pending_changes);
@@ -556,9 +573,9 @@ impl Core {
             .chain(pending_changes.proposed.into_values());
         for Pending { from, .. } in pending.chain(called) {
             match from {
-                ChangeOrigin::Client(reply) => drop(reply.try_send(Err(refusal.clone()))),
+                ChangeOrigin::Client(reply) => drop(reply.try_send(Err(rejection.clone()))),
                 ChangeOrigin::Peer(reply) => {
-                    respond_to_peer(&reply, self.applied(), Err(refusal.clone()))
+                    respond_to_peer(&reply, self.applied(), Err(rejection.clone()))
                 }
                 ChangeOrigin::Own(_) => {}
             }
@@ -568,9 +585,9 @@ impl Core {
         }
     }
 
-    fn refuses_all(&self) -> Option<Refusal> {
+    fn rejects_all(&self) -> Option<Rejection> {
         let cause = self.failure()?;
-        Some(Refusal::new(
+        Some(Rejection::new(
             ErrorCode::KafkaStorageError,
             format!("the metadata cannot be changed: {cause}; restart the broker"),
         ))
@@ -585,15 +602,15 @@ fn recognize(
     requested_change: &MetadataChange,
     outcome: Outcome,
 ) -> Outcome {
-    let refusal = match outcome {
+    let rejection = match outcome {
         Ok(CommandResult::Partitions(outcomes)) => {
             let outcomes = outcomes.into_iter().map(undecided).collect();
             return Ok(CommandResult::Partitions(outcomes));
         }
         Ok(_) => return outcome,
-        Err(refusal) => refusal,
+        Err(rejection) => rejection,
     };
-    let is_done = match (requested_change, refusal.code) {
+    let is_done = match (requested_change, rejection.code) {
         (
             MetadataChange::Request(
                 ClusterRequest::CreateTopic { name, id, .. }
@@ -627,7 +644,7 @@ fn recognize(
     };
     match is_done {
         true => Ok(CommandResult::Done),
-        false => Err(refusal),
+        false => Err(rejection),
     }
 }
 
@@ -643,7 +660,7 @@ fn undecided(outcome: PartitionOutcome) -> PartitionOutcome {
 
 /// Checks that a peer may request this change. A peer may forward client changes and request
 /// changes that concern itself.
-fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), Refusal> {
+fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), Rejection> {
     let MetadataChange::Command(command) = requested_change else {
         return Ok(());
     };
@@ -663,7 +680,7 @@ fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), R
     };
     match own {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(Rejection::new(
             ErrorCode::ClusterAuthorizationFailed,
             format!("broker {from} is not allowed to request this change"),
         )),
@@ -671,16 +688,16 @@ fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), R
 }
 
 fn respond_to_peer(reply: &PeerReply, at: Index, outcome: Outcome) {
-    let answer = PeerAnswer::Outcome { at, outcome };
-    let _ = reply.try_send(Ok(answer.to_bytes().into()));
+    let response = PeerResponse::Outcome { at, outcome };
+    let _ = reply.try_send(Ok(response.to_bytes().into()));
 }
 
 fn is_not_controller(outcome: &Outcome) -> bool {
-    matches!(outcome, Err(refusal) if refusal.code == ErrorCode::NotController)
+    matches!(outcome, Err(rejection) if rejection.code == ErrorCode::NotController)
 }
 
-fn timed_out() -> Refusal {
-    Refusal::new(
+fn timed_out() -> Rejection {
+    Rejection::new(
         ErrorCode::RequestTimedOut,
         "the metadata quorum did not commit the change in time; the outcome is unknown",
     )
@@ -710,16 +727,16 @@ mod tests {
             code,
             partition: None,
         };
-        let refused = [
+        let rejected = [
             ErrorCode::IneligibleReplica,
             ErrorCode::InvalidUpdateVersion,
         ];
-        let refused = Ok(CommandResult::Partitions(refused.map(outcome).into()));
+        let rejected = Ok(CommandResult::Partitions(rejected.map(outcome).into()));
         let recognized = recognize(
             &Cluster::default(),
             &Membership::default(),
             &change,
-            refused,
+            rejected,
         );
         let reported_codes = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
         assert_eq!(

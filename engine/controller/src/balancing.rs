@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::{
-    Balancer, LoadReport, LoadResponse, Move, Obstacle, Plan, Sample,
+    Balancer, Blocker, LoadReport, LoadResponse, Move, Plan, Sample,
 };
-use millrace_replication::cluster::{Command, MetadataChange, PeerAnswer, PeerRequest};
+use millrace_replication::cluster::{Command, MetadataChange, PeerRequest, PeerResponse};
 
 use super::core::Core;
-use super::leader::{BALANCE_INTERVAL_MS, MOVES_AT_A_TIME};
+use super::leader::{BALANCE_INTERVAL_MS, MAX_CONCURRENT_MOVES};
 use super::state::balancing::{LoadRequest, Phase};
 use super::state::later;
 
@@ -25,7 +25,7 @@ use super::state::later;
 const STEP_MS: u64 = 500;
 
 /// Maximum number of concurrent reassignments. Each copies a whole partition.
-const COPIES_AT_A_TIME: usize = 4;
+const MAX_CONCURRENT_COPIES: usize = 4;
 
 /// A broker that takes longer to report is left out of the round.
 const REPORT_TIMEOUT_MS: u64 = 3_000;
@@ -49,7 +49,7 @@ pub(super) struct Round {
 impl Core {
     /// Advances the round, or starts the next one.
     pub(super) fn balance_replicas(&mut self, now: Timestamp) {
-        self.balance_again_at(later(now, STEP_MS));
+        self.next_balance_at(later(now, STEP_MS));
         if self.has_pending_reassignment() {
             return;
         }
@@ -75,11 +75,11 @@ impl Core {
     pub(super) fn load_measured(
         &mut self,
         request: LoadRequest,
-        report: Result<LoadReport, Refusal>,
+        report: Result<LoadReport, Rejection>,
     ) {
         match (request, &self.balancing.phase) {
             (LoadRequest::Peer(reply), _) => {
-                let _ = reply.try_send(report.map(|it| PeerAnswer::Load(it).to_bytes().into()));
+                let _ = reply.try_send(report.map(|it| PeerResponse::Load(it).to_bytes().into()));
             }
             (LoadRequest::Own(at), Phase::Collecting { sample, .. }) if sample.at == at => {
                 self.record_load(
@@ -101,10 +101,14 @@ impl Core {
             .find_map(|(broker, call)| (*call == Some(id)).then_some(*broker))
     }
 
-    pub(super) fn load_received(&mut self, broker: BrokerId, result: Result<PeerAnswer, Refusal>) {
+    pub(super) fn load_received(
+        &mut self,
+        broker: BrokerId,
+        result: Result<PeerResponse, Rejection>,
+    ) {
         let response = match result {
-            Ok(PeerAnswer::Load(report)) => Some(LoadResponse::Report(report)),
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {
+            Ok(PeerResponse::Load(report)) => Some(LoadResponse::Report(report)),
+            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {
                 Some(LoadResponse::Unsupported)
             }
             _ => None,
@@ -152,21 +156,21 @@ impl Core {
         if !matches!(self.balancing.phase, Phase::Planning(at) if at == sampled_at) {
             return;
         }
-        for obstacle in plan
-            .obstacles
+        for blocker in plan
+            .blockers
             .iter()
-            .filter(|it| matches!(it, Obstacle::NoSpace(_)))
+            .filter(|it| matches!(it, Blocker::NoSpace(_)))
         {
             if self
                 .balancing
                 .plan
                 .as_ref()
-                .is_none_or(|it| !it.obstacles.contains(obstacle))
+                .is_none_or(|it| !it.blockers.contains(blocker))
             {
-                tracing::warn!("{obstacle}; see `millctl cluster balance`");
+                tracing::warn!("{blocker}; see `millctl cluster balance`");
             }
         }
-        for topic in plan.obsolete_pins.iter().take(MOVES_AT_A_TIME) {
+        for topic in plan.obsolete_pins.iter().take(MAX_CONCURRENT_MOVES) {
             self.queue_own_change(now, MetadataChange::Command(Command::pin(*topic, false)));
         }
         let settings = self.identity().rebalance;
@@ -182,7 +186,7 @@ impl Core {
             .filter(|it| settings.replicas || it.reason.is_required());
         let queue: VecDeque<_> = enabled.cloned().collect();
         let is_idle = queue.is_empty() && self.cluster().moving() == 0;
-        self.balance_again_at(if is_idle { next_round } else { now });
+        self.next_balance_at(if is_idle { next_round } else { now });
         let until = next_round.min(later(sampled_at, MAX_REPORT_AGE_MS));
         self.balancing.phase = Phase::Moving { queue, until };
         self.balancing.balancer = balancer;
@@ -232,7 +236,7 @@ impl Core {
 
     fn start_moves(&mut self, now: Timestamp, queue: &mut VecDeque<Move>) {
         let (mut copying, mut elections) = (self.cluster().moving(), Vec::new());
-        for _ in 0..MOVES_AT_A_TIME {
+        for _ in 0..MAX_CONCURRENT_MOVES {
             let Some(next) = queue.pop_front() else { break };
             if !next.is_valid(self.cluster()) {
                 continue;
@@ -244,7 +248,7 @@ impl Core {
                     .partition(next.log)
                     .is_some_and(|it| !it.is_reassigning())
             {
-                if copying >= COPIES_AT_A_TIME {
+                if copying >= MAX_CONCURRENT_COPIES {
                     queue.push_front(next);
                     break;
                 }
@@ -266,7 +270,7 @@ impl Core {
         }
     }
 
-    fn balance_again_at(&mut self, at: Timestamp) {
+    fn next_balance_at(&mut self, at: Timestamp) {
         if let Some(leading) = self.leading.as_mut() {
             leading.move_at = at;
         }

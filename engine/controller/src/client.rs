@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::Plan;
 use millrace_replication::cluster::{
     ClusterRequest, Command, CommandResult, FoundingClaim, MetadataChange, MetadataSummary,
@@ -95,7 +95,7 @@ impl ControllerClient {
     /// # Errors
     /// The reason for the rejection, or `REQUEST_TIMED_OUT` if no quorum leader was found in time
     /// or the broker is stopping. After a timeout the outcome is unknown.
-    pub async fn request(&self, request: ClusterRequest) -> Result<CommandResult, Refusal> {
+    pub async fn request(&self, request: ClusterRequest) -> Result<CommandResult, Rejection> {
         self.submit(|reply| Submission::Change(MetadataChange::Request(request), reply))
             .await?
     }
@@ -104,7 +104,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The same as for [`Self::request`].
-    pub async fn propose(&self, command: Command) -> Result<CommandResult, Refusal> {
+    pub async fn propose(&self, command: Command) -> Result<CommandResult, Rejection> {
         self.submit(|reply| Submission::Change(MetadataChange::Command(command), reply))
             .await?
     }
@@ -113,12 +113,14 @@ impl ControllerClient {
     ///
     /// # Errors
     /// No quorum leader accepts changes, as for [`Self::request`].
-    pub async fn catch_up(&self) -> Result<(), Refusal> {
+    pub async fn catch_up(&self) -> Result<(), Rejection> {
         // No topic has an empty name, so a leader of any release rejects this without a write.
         // The rejection is withheld until this broker has reached the leader's state.
         let name = String::new();
         match self.request(ClusterRequest::DeleteTopic { name }).await {
-            Err(refusal) if refusal.code != ErrorCode::UnknownTopicOrPartition => Err(refusal),
+            Err(rejection) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
+                Err(rejection)
+            }
             _ => Ok(()),
         }
     }
@@ -138,7 +140,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The request is malformed or the broker is stopping. A rejected change is a normal response.
-    pub async fn serve(&self, from: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn serve(&self, from: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
         self.submit(|reply| Submission::Peer(from, request, reply))
             .await?
     }
@@ -147,7 +149,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The same as for [`Self::request`].
-    pub async fn change_voters(&self, change: VoterChange) -> Result<CommandResult, Refusal> {
+    pub async fn change_voters(&self, change: VoterChange) -> Result<CommandResult, Rejection> {
         self.submit(|reply| Submission::Change(MetadataChange::Voters(change), reply))
             .await?
     }
@@ -156,7 +158,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` if the broker is stopping.
-    pub async fn status(&self) -> Result<ControllerStatus, Refusal> {
+    pub async fn status(&self) -> Result<ControllerStatus, Rejection> {
         self.submit(Submission::Status).await
     }
 
@@ -164,7 +166,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// The leader is unknown or does not respond. The caller can retry.
-    pub async fn quorum_report(&self) -> Result<QuorumReport, Refusal> {
+    pub async fn quorum_report(&self) -> Result<QuorumReport, Rejection> {
         self.submit(Submission::Inquire).await?
     }
 
@@ -175,7 +177,7 @@ impl ControllerClient {
     /// `REQUEST_TIMED_OUT` if the broker is stopping or too many comparisons are pending.
     pub async fn compare_metadata(
         &self,
-    ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Refusal> {
+    ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Rejection> {
         self.submit(Submission::Survey).await?
     }
 
@@ -183,7 +185,7 @@ impl ControllerClient {
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` if the broker is stopping.
-    pub async fn balance_plan(&self) -> Result<Option<Arc<Plan>>, Refusal> {
+    pub async fn balance_plan(&self) -> Result<Option<Arc<Plan>>, Rejection> {
         self.submit(Submission::BalancePlan).await
     }
 
@@ -213,7 +215,7 @@ impl ControllerClient {
 
     /// Hands over the leadership of partitions and of the quorum. Returns when nothing is left that
     /// another broker could take over, or after a timeout. The broker must keep serving until then.
-    pub async fn prepare_to_stop(&self) {
+    pub async fn prepare_shutdown(&self) {
         // A stopped controller has nothing to hand over.
         let _ = self.submit(Submission::PrepareToStop).await;
     }
@@ -221,16 +223,16 @@ impl ControllerClient {
     async fn submit<T>(
         &self,
         submission: impl FnOnce(flume::Sender<T>) -> Submission,
-    ) -> Result<T, Refusal> {
-        let (reply, answer) = flume::bounded(1);
+    ) -> Result<T, Rejection> {
+        let (reply, response) = flume::bounded(1);
         let sent = across(self.submissions.send_async(submission(reply))).await;
         sent.map_err(|_| stopping())?;
-        across(answer.recv_async()).await.map_err(|_| stopping())
+        across(response.recv_async()).await.map_err(|_| stopping())
     }
 }
 
-fn stopping() -> Refusal {
-    Refusal::new(
+fn stopping() -> Rejection {
+    Rejection::new(
         ErrorCode::RequestTimedOut,
         "the broker is stopping; try again later",
     )

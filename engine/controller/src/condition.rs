@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
-    BrokerState, Command, DiskFault, MetadataChange, PeerAnswer, PeerCondition, PeerRequest,
+    BrokerState, Command, DiskFault, MetadataChange, PeerCondition, PeerRequest, PeerResponse,
 };
 
 use super::core::Core;
@@ -29,7 +29,7 @@ const EVALUATION_INTERVAL_MS: u64 = 100;
 const QUERY_INTERVAL_MS: u64 = 250;
 
 /// Timeout for a condition request, which is served from memory.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A disk report that is not acknowledged within this time is resent.
 const REPORT_TIMEOUT_MS: u64 = 500;
@@ -50,7 +50,7 @@ impl Core {
         {
             // This broker was stalled and sent no requests, so the silence of others means nothing.
             lapse.since = now;
-            lapse.answered_at.clear();
+            lapse.responded_at.clear();
         }
         self.monitor.evaluate_at = later(now, EVALUATION_INTERVAL_MS);
         if self.broker_epoch().is_none() {
@@ -67,7 +67,7 @@ impl Core {
             self.advance_changes(now);
             self.hand_over();
         }
-        self.note_lapse(now);
+        self.record_lapse(now);
         self.request_conditions(now);
         let is_unresponsive = self.monitor.disk.pending_ms() >= UNRESPONSIVE_MS;
         let is_unstored = self.is_behind(now) && fault.is_some();
@@ -91,11 +91,11 @@ impl Core {
 
     /// Handles the response to a [`PeerRequest::Condition`]. Returns `false` if `id` is another
     /// call.
-    pub(super) fn condition_answered(
+    pub(super) fn handle_condition_response(
         &mut self,
         now: Timestamp,
         id: u64,
-        result: &Result<PeerAnswer, Refusal>,
+        result: &Result<PeerResponse, Rejection>,
     ) -> bool {
         let applied = self.applied().0;
         let monitor = &mut self.monitor;
@@ -103,16 +103,16 @@ impl Core {
             return false;
         };
         let is_fenced = match result {
-            Ok(PeerAnswer::Condition(condition)) => {
+            Ok(PeerResponse::Condition(condition)) => {
                 monitor.disk.peer_reported(now, peer, condition.disk);
                 condition.is_requester_fenced && condition.applied >= applied
             }
             // An older version does not support the request, but the broker is reachable.
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => false,
+            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => false,
             Ok(_) | Err(_) => return true,
         };
         if let Some(lapse) = &mut monitor.lapse {
-            lapse.answered_at.insert(peer, now);
+            lapse.responded_at.insert(peer, now);
             lapse.is_fenced |= is_fenced;
         }
         true
@@ -150,12 +150,12 @@ impl Core {
         }
     }
 
-    fn note_lapse(&mut self, now: Timestamp) {
+    fn record_lapse(&mut self, now: Timestamp) {
         let session_ms = self.identity().leases.session_timeout_ms;
         if now >= later(self.monitor.renewed_at, session_ms) {
             self.monitor.lapse.get_or_insert(Lapse {
                 since: now,
-                answered_at: BTreeMap::new(),
+                responded_at: BTreeMap::new(),
                 is_fenced: false,
             });
         }
@@ -174,7 +174,7 @@ impl Core {
         for peer in peers {
             let is_pending = self.monitor.calls.values().any(|callee| *callee == peer);
             if peer != self.identity().broker && !is_pending {
-                let id = self.call(peer, &PeerRequest::Condition, ANSWER_TIMEOUT);
+                let id = self.call(peer, &PeerRequest::Condition, RESPONSE_TIMEOUT);
                 self.monitor.calls.insert(id, peer);
             }
         }
@@ -199,10 +199,10 @@ impl Core {
         let timeout_ms = self.identity().isolation_timeout_ms?;
         let timeout_ms = timeout_ms.saturating_add(self.monitor.overload.grace_ms(now));
         let is_silent = |voter: &&BrokerId| {
-            let answered_at = lapse.answered_at.get(voter).unwrap_or(&lapse.since);
+            let responded_at = lapse.responded_at.get(voter).unwrap_or(&lapse.since);
             **voter != self.identity().broker
                 && !self.port_probes.is_gone(**voter)
-                && now >= later(*answered_at, timeout_ms.saturating_add(QUERY_INTERVAL_MS))
+                && now >= later(*responded_at, timeout_ms.saturating_add(QUERY_INTERVAL_MS))
         };
         let membership = self.quorum().status().membership;
         let silent = membership.voters.iter().filter(is_silent).count();

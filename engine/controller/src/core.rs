@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, BrokerId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Changed, Cluster, Command, CommandResult, FoundingClaim, LeaseEffect, LeaseInput, Leases,
     PeerAddress, PeerRequest, VoterChange, VoterStep, Voters,
@@ -21,13 +21,13 @@ use millrace_replication::quorum::{
 use super::snapshots::{self, Backlog};
 use super::state::balancing::Balancing;
 use super::state::condition::Monitor;
-use super::state::foundings::Foundings;
-use super::state::leader::Leading;
+use super::state::foundings::FoundingIds;
+use super::state::leader::LeaderState;
 use super::state::leader_discovery::LeaderDiscovery;
 use super::state::lifecycle::Lifecycle;
 use super::state::pending_changes::PendingChanges;
 use super::state::port_probes::PortProbes;
-use super::state::replies::Inquiries;
+use super::state::replies::StatusRequests;
 use super::{ControllerIdentity, ControllerSettings, ControllerStatus, Published};
 
 /// A request to another controller. The response is matched by `id`.
@@ -64,15 +64,15 @@ pub(super) struct Core {
     leases: Leases,
     voters: Voters,
     applied: Index,
-    pub(super) leading: Option<Leading>,
+    pub(super) leading: Option<LeaderState>,
     pub(super) pending_changes: PendingChanges,
     pub(super) balancing: Balancing,
-    pub(super) inquiries: Inquiries,
+    pub(super) status_requests: StatusRequests,
     pub(super) lifecycle: Lifecycle,
     pub(super) monitor: Monitor,
     pub(super) port_probes: PortProbes,
     pub(super) leader_discovery: LeaderDiscovery,
-    pub(super) foundings: Foundings,
+    pub(super) founding_ids: FoundingIds,
     network: NetworkEffects,
     /// Writes to make durable, in order.
     writes: Vec<Write>,
@@ -93,7 +93,7 @@ impl Core {
         identity: ControllerIdentity,
         quorum: Quorum,
         cluster: Cluster,
-        foundings: Foundings,
+        founding_ids: FoundingIds,
         now: Timestamp,
     ) -> Self {
         let applied = quorum.status().applied;
@@ -109,12 +109,12 @@ impl Core {
             leading: None,
             pending_changes: PendingChanges::default(),
             balancing: Balancing::default(),
-            inquiries: Inquiries::new(),
+            status_requests: StatusRequests::new(),
             lifecycle: Lifecycle::new(now),
             monitor: Monitor::new(now),
             port_probes: PortProbes::new(now),
             leader_discovery: LeaderDiscovery::new(now),
-            foundings,
+            founding_ids,
             network: NetworkEffects::default(),
             writes: Vec::new(),
             changes: Vec::new(),
@@ -192,7 +192,7 @@ impl Core {
         &mut self,
         now: Timestamp,
         change: VoterChange,
-    ) -> Result<VoterStep, Refusal> {
+    ) -> Result<VoterStep, Rejection> {
         let status = self.quorum.status();
         self.voters.step_for(now, &self.cluster, &status, change)
     }
@@ -320,7 +320,7 @@ impl Core {
         if self.failure.is_none() {
             tracing::error!(%cause, "this broker has left the metadata quorum until it is restarted");
             self.failure = Some(cause);
-            self.refuse_all();
+            self.reject_all();
         }
     }
 
@@ -352,7 +352,7 @@ impl Core {
             }
             self.quorum.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
-                self.carry_out(now, effect);
+                self.execute(now, effect);
             }
         }
     }
@@ -376,7 +376,7 @@ impl Core {
         id
     }
 
-    fn carry_out(&mut self, now: Timestamp, effect: Effect) {
+    fn execute(&mut self, now: Timestamp, effect: Effect) {
         match effect {
             Effect::Persist(write) => {
                 self.log_founding(&write);
@@ -391,7 +391,7 @@ impl Core {
             Effect::SnapshotWanted { .. } => {}
             Effect::BecameLeader { term } => self.lead(now, term),
             Effect::BecameFollower { term, leader } => self.follow(now, term, leader),
-            Effect::Refused { id, why } => self.change_refused(now, id, why),
+            Effect::Rejected { id, why: reason } => self.change_rejected(now, id, reason),
             Effect::Violated { from, violation } => {
                 tracing::warn!(%from, %violation, "ignored a metadata quorum message");
             }
@@ -427,7 +427,7 @@ impl Core {
             self.backlog.applied(bytes.len(), changes);
             let outcome = outcome.map(|applied| {
                 self.changes.extend(applied.changes);
-                applied.answer
+                applied.response
             });
             if let Some(id) = proposal {
                 self.change_done(now, id, entry.index, outcome);
@@ -477,7 +477,7 @@ impl Core {
         if !self.is_alone() {
             tracing::info!(%term, "this broker leads the metadata quorum");
         }
-        self.leading = Some(Leading::new(term));
+        self.leading = Some(LeaderState::new(term));
         self.voters.lead();
         self.requeue_changes(Some(self.identity.broker));
         self.recall_beat(now);

@@ -4,7 +4,7 @@
 //! broker's data directory was lost, or if a broker that is meant to grow into a cluster was listed
 //! among the initial voters of another. The two clusters have different founding IDs and continue
 //! independently. Each ignores the other's quorum messages, refuses to register its brokers, and
-//! logs what happened and how an operator can fix it. [`millrace_replication::cluster::Founding`]
+//! logs what happened and how an operator can fix it. [`millrace_replication::cluster::FoundingId`]
 //! defines the rules.
 //!
 //! Each broker compares its metadata with every known broker at startup, before it joins, and
@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
-    Broker, BrokerState, Command, Founding, FoundingClaim, MetadataChange, MetadataSummary,
-    PeerAnswer, PeerRequest,
+    Broker, BrokerState, Command, FoundingClaim, FoundingId, MetadataChange, MetadataSummary,
+    PeerRequest, PeerResponse,
 };
 use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
@@ -32,7 +32,7 @@ use super::state::later;
 use super::state::replies::CopiesReply;
 
 /// Timeout for a comparison, which is served from memory.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between comparisons with a broker that did not respond.
 const ABSENT_MS: u64 = 3_000;
@@ -44,7 +44,7 @@ const FOUNDER_ABSENT_MS: u64 = 100;
 const KNOWN_MS: u64 = 30_000;
 
 /// Interval between checks for due comparisons.
-const LOOK_MS: u64 = 1_000;
+const CHECK_INTERVAL_MS: u64 = 1_000;
 
 /// Maximum number of pending client requests for a comparison.
 const MAX_SURVEYS: usize = 64;
@@ -55,29 +55,29 @@ impl Core {
         let snapshot = write.snapshot.as_ref();
         if snapshot.is_some_and(|it| it.tail == LogTail::Discard) {
             // The snapshot's founding ID becomes known when the snapshot is applied.
-            self.foundings.logged = None;
+            self.founding_ids.logged = None;
         }
-        self.foundings.log(&write.entries);
+        self.founding_ids.log(&write.entries);
     }
 
     /// Updates the committed founding ID from the applied state.
     pub(super) fn commit_founding(&mut self) {
-        let founding = self.cluster().founding();
-        if founding != self.foundings.committed {
-            self.foundings.committed = founding;
+        let founding_id = self.cluster().founding_id();
+        if founding_id != self.founding_ids.committed {
+            self.founding_ids.committed = founding_id;
             let at = self.cluster().applied();
-            self.foundings.logged = founding.map(|founding| (at, founding));
+            self.founding_ids.logged = founding_id.map(|founding_id| (at, founding_id));
         }
     }
 
     /// Takes a snapshot that contains the founding ID once the quorum has a second member. A sole
     /// member needs none, because it learns its commit index before it receives any message.
     pub(super) fn keep_founding(&mut self) {
-        if self.foundings.is_kept || self.foundings.committed.is_none() {
+        if self.founding_ids.is_kept || self.founding_ids.committed.is_none() {
             return;
         }
         if self.quorum().status().membership.members().count() > 1 {
-            self.foundings.is_kept = true;
+            self.founding_ids.is_kept = true;
             self.take_snapshot();
         }
     }
@@ -92,14 +92,14 @@ impl Core {
         let Some(claim) = claim else {
             return true;
         };
-        let own = self.foundings.claim();
+        let own = self.founding_ids.claim();
         if own.contradicts(&claim) {
             // If the sender's claim has changed since the last comparison, compare again now, so
             // that both sides learn the details.
-            let other = self.foundings.other(message.from, now);
+            let other = self.founding_ids.other(message.from, now);
             if matches!(other.known, PeerMetadata::Copy(copy) if copy.claim != claim) {
                 other.next_query_at = other.next_query_at.min(now);
-                self.foundings.look_at = now;
+                self.founding_ids.next_check_at = now;
             }
         }
         // A broker that finds its cluster already running may have lost its data directory. With an
@@ -114,7 +114,7 @@ impl Core {
     /// can qualify, because the current leader may have the founding ID in its log without having
     /// applied it.
     fn is_host(&self, claim: &FoundingClaim) -> bool {
-        let mut others = self.foundings.others.values();
+        let mut others = self.founding_ids.others.values();
         let is_named = |other: &PeerState| {
             matches!(other.known, PeerMetadata::Copy(it)
                 if it.claim.is_committed && it.claim.founding == claim.founding)
@@ -125,11 +125,11 @@ impl Core {
     /// Returns whether this broker was about to found a cluster but has discovered an existing one.
     pub(super) fn is_invited(&self) -> bool {
         let is_there = |other: &PeerState| matches!(other.known, PeerMetadata::Copy(it) if it.claim.is_committed);
-        self.is_unfounded() && self.foundings.others.values().any(is_there)
+        self.is_unfounded() && self.founding_ids.others.values().any(is_there)
     }
 
     fn is_unfounded(&self) -> bool {
-        self.cluster().id().is_none() && self.foundings.claim().founding.is_none()
+        self.cluster().id().is_none() && self.founding_ids.claim().founding.is_none()
     }
 
     /// Returns the time until which this node must not start an election, if any.
@@ -140,44 +140,45 @@ impl Core {
         if self.is_invited() {
             return Some(Timestamp(i64::MAX));
         }
-        let foundings = &self.foundings;
-        let has_answered = |voter: &BrokerId| {
-            let other = foundings.others.get(voter);
+        let founding_ids = &self.founding_ids;
+        let has_responded = |voter: &BrokerId| {
+            let other = founding_ids.others.get(voter);
             *voter == self.identity().broker
                 || other.is_some_and(|it| it.known != PeerMetadata::Absent)
         };
-        let is_late = now >= foundings.found_at || self.identity().voters.iter().all(has_answered);
-        (!is_late).then_some(foundings.found_at)
+        let is_late =
+            now >= founding_ids.found_at || self.identity().voters.iter().all(has_responded);
+        (!is_late).then_some(founding_ids.found_at)
     }
 
     /// Starts the comparisons that are due.
     pub(super) fn advance_foundings(&mut self, now: Timestamp) {
-        if self.is_alone() || now < self.foundings.look_at {
+        if self.is_alone() || now < self.founding_ids.next_check_at {
             return;
         }
         let wait = match self.is_unfounded() {
             true => FOUNDER_ABSENT_MS,
-            false => LOOK_MS,
+            false => CHECK_INTERVAL_MS,
         };
-        self.foundings.look_at = later(now, wait);
+        self.founding_ids.next_check_at = later(now, wait);
         for broker in self.known_brokers() {
-            let other = self.foundings.other(broker, now);
+            let other = self.founding_ids.other(broker, now);
             let is_due = now >= other.next_query_at && other.known != PeerMetadata::Earlier;
-            if is_due && !self.foundings.calls.values().any(|it| *it == broker) {
+            if is_due && !self.founding_ids.calls.values().any(|it| *it == broker) {
                 self.compare_with(broker);
             }
         }
     }
 
     pub(super) const fn foundings_deadline(&self) -> Timestamp {
-        self.foundings.look_at
+        self.founding_ids.next_check_at
     }
 
     /// Exchanges metadata summaries with another broker. Returns the call ID.
     fn compare_with(&mut self, broker: BrokerId) -> u64 {
         let request = PeerRequest::Compare(self.summary());
-        let id = self.call(broker, &request, ANSWER_TIMEOUT);
-        self.foundings.calls.insert(id, broker);
+        let id = self.call(broker, &request, RESPONSE_TIMEOUT);
+        self.founding_ids.calls.insert(id, broker);
         id
     }
 
@@ -188,7 +189,7 @@ impl Core {
 
     fn summary(&self) -> MetadataSummary {
         self.cluster()
-            .summary(self.foundings.claim(), self.quorum().leader())
+            .summary(self.founding_ids.claim(), self.quorum().leader())
     }
 
     /// Handles another broker's comparison request.
@@ -197,9 +198,9 @@ impl Core {
         now: Timestamp,
         from: BrokerId,
         theirs: MetadataSummary,
-    ) -> PeerAnswer {
+    ) -> PeerResponse {
         self.learn(now, from, PeerMetadata::Copy(theirs));
-        PeerAnswer::Compared(self.summary())
+        PeerResponse::Compared(self.summary())
     }
 
     /// Handles the response to a comparison. Returns `false` if `id` is another call.
@@ -207,14 +208,14 @@ impl Core {
         &mut self,
         now: Timestamp,
         id: u64,
-        result: &Result<PeerAnswer, Refusal>,
+        result: &Result<PeerResponse, Rejection>,
     ) -> bool {
-        let Some(broker) = self.foundings.calls.remove(&id) else {
+        let Some(broker) = self.founding_ids.calls.remove(&id) else {
             return false;
         };
         let known = match result {
-            Ok(PeerAnswer::Compared(theirs)) => PeerMetadata::Copy(*theirs),
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => PeerMetadata::Earlier,
+            Ok(PeerResponse::Compared(theirs)) => PeerMetadata::Copy(*theirs),
+            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => PeerMetadata::Earlier,
             Ok(_) | Err(_) => PeerMetadata::Absent,
         };
         self.learn(now, broker, known);
@@ -222,26 +223,26 @@ impl Core {
             PeerMetadata::Copy(copy) => Some(copy),
             PeerMetadata::Absent | PeerMetadata::Earlier => None,
         };
-        for survey in &mut self.foundings.surveys {
+        for survey in &mut self.founding_ids.surveys {
             if survey.open.remove(&id) {
                 survey.copies.push((broker, copy));
             }
         }
-        let answered = self
-            .foundings
+        let responded = self
+            .founding_ids
             .surveys
             .extract_if(.., |it| it.open.is_empty());
-        for Survey { copies, reply, .. } in answered {
+        for Survey { copies, reply, .. } in responded {
             let _ = reply.try_send(Ok(copies));
         }
         true
     }
 
     fn learn(&mut self, now: Timestamp, broker: BrokerId, known: PeerMetadata) {
-        let own = self.foundings.claim();
+        let own = self.founding_ids.claim();
         let is_unfounded = self.is_unfounded();
         let has_leader = self.quorum().leader().is_some();
-        let other = self.foundings.other(broker, now);
+        let other = self.founding_ids.other(broker, now);
         let wait = match known {
             PeerMetadata::Absent if is_unfounded => FOUNDER_ABSENT_MS,
             PeerMetadata::Absent => ABSENT_MS,
@@ -261,7 +262,7 @@ impl Core {
         let is_foreign = own.contradicts(&copy.claim);
         let was_logged = std::mem::replace(&mut other.is_logged, is_foreign);
         let was_invited = self.is_invited();
-        self.foundings.other(broker, now).known = known;
+        self.founding_ids.other(broker, now).known = known;
         if is_foreign && !was_logged {
             tracing::error!("{}", self.foreign_broker_message(broker, &copy));
         }
@@ -272,15 +273,15 @@ impl Core {
 
     /// Returns whether a broker belongs to another cluster with the same cluster ID.
     pub(super) fn is_foreign_broker(&self, broker: BrokerId) -> bool {
-        let copy = self.foundings.copy_of(broker);
-        copy.is_some_and(|copy| self.foundings.claim().is_foreign_to(&copy.claim))
+        let copy = self.founding_ids.copy_of(broker);
+        copy.is_some_and(|copy| self.founding_ids.claim().is_foreign_to(&copy.claim))
     }
 
     /// Rejects a request if `broker` belongs to another cluster.
-    pub(super) fn refuse_foreign_broker(&self, broker: BrokerId) -> Result<(), Refusal> {
-        let copy = self.foundings.copy_of(broker);
+    pub(super) fn reject_foreign_broker(&self, broker: BrokerId) -> Result<(), Rejection> {
+        let copy = self.founding_ids.copy_of(broker);
         match copy.filter(|_| self.is_foreign_broker(broker)) {
-            Some(copy) => Err(Refusal::new(
+            Some(copy) => Err(Rejection::new(
                 ErrorCode::InconsistentClusterId,
                 self.foreign_broker_message(broker, &copy),
             )),
@@ -320,10 +321,10 @@ impl Core {
 
     /// Compares the metadata of all brokers, for a client.
     pub(super) fn survey(&mut self, now: Timestamp, reply: CopiesReply) {
-        if self.foundings.surveys.len() >= MAX_SURVEYS {
+        if self.founding_ids.surveys.len() >= MAX_SURVEYS {
             let message = "too many pending metadata comparisons; try again";
-            let refusal = Refusal::new(ErrorCode::RequestTimedOut, message);
-            let _ = reply.try_send(Err(refusal));
+            let rejection = Rejection::new(ErrorCode::RequestTimedOut, message);
+            let _ = reply.try_send(Err(rejection));
             return;
         }
         let mut copies = vec![(self.identity().broker, Some(self.summary()))];
@@ -333,18 +334,18 @@ impl Core {
         };
         // A foreign broker may know this broker's address although the reverse is not true. Such
         // brokers repeat their comparisons, so report their last summary.
-        let logged = self.foundings.others.iter().filter(|(id, other)| {
+        let logged = self.founding_ids.others.iter().filter(|(id, other)| {
             !others.contains(id)
                 && now < later(other.next_query_at, KNOWN_MS)
                 && self.is_foreign_broker(**id)
         });
-        copies.extend(logged.map(|(id, _)| (*id, self.foundings.copy_of(*id))));
+        copies.extend(logged.map(|(id, _)| (*id, self.founding_ids.copy_of(*id))));
         if others.is_empty() {
             let _ = reply.try_send(Ok(copies));
             return;
         }
         let open = others.into_iter().map(|it| self.compare_with(it)).collect();
-        self.foundings.surveys.push(Survey {
+        self.founding_ids.surveys.push(Survey {
             open,
             copies,
             reply,
@@ -353,36 +354,36 @@ impl Core {
 
     /// As the leader, proposes a founding ID for a cluster that has none.
     pub(super) fn name_founding(&mut self, now: Timestamp) {
-        let is_named = self.foundings.claim().founding.is_some();
+        let is_named = self.founding_ids.claim().founding.is_some();
         if self.cluster().id().is_none() || is_named || is_earlier(self.identity().broker) {
             return;
         }
         let knows = |broker: BrokerId| {
-            broker == self.identity().broker || self.foundings.copy_of(broker).is_some()
+            broker == self.identity().broker || self.founding_ids.copy_of(broker).is_some()
         };
         let is_ready = |it: &Broker| it.state == BrokerState::Fenced || knows(it.id);
         if self.cluster().brokers().all(is_ready) {
-            let founding = Founding::by(self.identity().incarnation);
+            let founding_id = FoundingId::by(self.identity().incarnation);
             self.queue_own_change(
                 now,
-                MetadataChange::Command(Command::name_founding(founding)),
+                MetadataChange::Command(Command::name_founding(founding_id)),
             );
         }
     }
 
     /// Returns the command that sets the founding ID of a sole founder, unless its log has one.
     pub(super) fn first_founding(&self) -> Option<Command> {
-        let founding = Founding::by(self.identity().incarnation);
-        let is_named = self.foundings.claim().founding.is_some();
-        (!is_named).then(|| Command::name_founding(founding))
+        let founding_id = FoundingId::by(self.identity().incarnation);
+        let is_named = self.founding_ids.claim().founding.is_some();
+        (!is_named).then(|| Command::name_founding(founding_id))
     }
 
     /// Rejects a command that sets the founding ID, unless it comes from this leader and its log
     /// has none.
-    pub(super) fn check_founding(&self, command: &Command, is_own: bool) -> Result<(), Refusal> {
-        let may = is_own && self.foundings.claim().founding.is_none();
+    pub(super) fn check_founding(&self, command: &Command, is_own: bool) -> Result<(), Rejection> {
+        let may = is_own && self.founding_ids.claim().founding.is_none();
         match command.named_founding() {
-            Some(_) if !may => Err(Refusal::new(
+            Some(_) if !may => Err(Rejection::new(
                 ErrorCode::InvalidConfig,
                 "a cluster's founding record never changes",
             )),

@@ -4,7 +4,7 @@
 use millrace_model::{BrokerId, ErrorCode, LogId, Timestamp};
 use millrace_replication::cluster::{
     Command, ConfigChange, ConfigOwner, ElectionKind, FOUNDING_LEVEL, FOUNDING_SETTING, Heartbeat,
-    LeaseEffect, LeaseInput, MetadataChange, PeerAnswer,
+    LeaseEffect, LeaseInput, MetadataChange, PeerResponse,
 };
 use millrace_replication::quorum::{MembershipChange, Term};
 
@@ -19,14 +19,14 @@ pub(super) const BALANCE_INTERVAL_MS: u64 = 5_000;
 
 /// Maximum number of leaders moved at once. Each move costs the partition's clients a metadata
 /// refresh.
-pub(super) const MOVES_AT_A_TIME: usize = 50;
+pub(super) const MAX_CONCURRENT_MOVES: usize = 50;
 
 /// Interval between searches for leaders on brokers with a disk fault. Each search scans all
 /// partitions.
 const HANDOVER_INTERVAL_MS: u64 = 200;
 
 /// Interval between lease checks.
-const LOOK_MS: u64 = 50;
+const CHECK_INTERVAL_MS: u64 = 50;
 
 /// A longer gap between lease checks means that this broker stalled, so missing heartbeats are not
 /// held against the others.
@@ -92,8 +92,8 @@ impl Core {
         if self.cluster().id().is_some() && !leading.defaults_proposed {
             self.propose_defaults(now);
         }
-        if now >= later(leading.looked_at, LOOK_MS) {
-            self.look_at_leases(now, leading.looked_at);
+        if now >= later(leading.looked_at, CHECK_INTERVAL_MS) {
+            self.check_leases(now, leading.looked_at);
         }
         if now >= leading.handover_at && self.applied() > leading.handed_over {
             self.hand_over_partitions(now);
@@ -102,7 +102,7 @@ impl Core {
             if let Some(leading) = self.leading.as_mut() {
                 leading.voters_at = later(now, VOTERS_INTERVAL_MS);
             }
-            self.look_at_voters(now);
+            self.check_voters(now);
         }
         if now >= leading.balance_at {
             self.balance_leaders(now);
@@ -165,7 +165,7 @@ impl Core {
     }
 
     /// Fences brokers whose lease has expired.
-    fn look_at_leases(&mut self, now: Timestamp, last: Timestamp) {
+    fn check_leases(&mut self, now: Timestamp, last: Timestamp) {
         if now >= later(last, STALL_MS) {
             // Heartbeats may still be queued after a local stall, so restart all leases.
             tracing::debug!("the lease check was delayed; restarting all leases");
@@ -180,9 +180,9 @@ impl Core {
 
     pub(super) fn leadership_deadline(&self) -> Option<Timestamp> {
         let leading = self.leading.filter(|leading| leading.ready)?;
-        let look = later(leading.looked_at, LOOK_MS);
+        let check = later(leading.looked_at, CHECK_INTERVAL_MS);
         let balance = leading.balance_at.min(leading.move_at);
-        Some(look.min(balance).min(leading.voters_at))
+        Some(check.min(balance).min(leading.voters_at))
     }
 
     /// Handles another broker's heartbeat.
@@ -191,39 +191,43 @@ impl Core {
         now: Timestamp,
         from: BrokerId,
         beat: Heartbeat,
-    ) -> PeerAnswer {
-        let refused = |code| PeerAnswer::Heartbeat {
+    ) -> PeerResponse {
+        let rejected = |code| PeerResponse::Heartbeat {
             code,
             fenced: true,
             may_stop: false,
         };
         if from != beat.broker {
-            return refused(ErrorCode::ClusterAuthorizationFailed);
+            return rejected(ErrorCode::ClusterAuthorizationFailed);
         }
         if !self.is_ready_leader() {
-            return refused(ErrorCode::NotController);
+            return rejected(ErrorCode::NotController);
         }
-        let answer = self.handle_lease(now, LeaseInput::Heartbeat(beat));
-        answer.unwrap_or_else(|| refused(ErrorCode::NotController))
+        let response = self.handle_lease(now, LeaseInput::Heartbeat(beat));
+        response.unwrap_or_else(|| rejected(ErrorCode::NotController))
     }
 
     /// Feeds an input to the lease state machine and proposes the resulting commands.
-    pub(super) fn handle_lease(&mut self, now: Timestamp, input: LeaseInput) -> Option<PeerAnswer> {
+    pub(super) fn handle_lease(
+        &mut self,
+        now: Timestamp,
+        input: LeaseInput,
+    ) -> Option<PeerResponse> {
         let effects = self.feed_leases(now, input);
-        let mut answer = None;
+        let mut response = None;
         for effect in effects {
             match effect {
                 LeaseEffect::Propose(command) => {
                     tracing::info!(?command, "proposing a broker state change");
                     self.queue_own_change(now, MetadataChange::Command(command));
                 }
-                LeaseEffect::Answer {
+                LeaseEffect::Response {
                     code,
                     fenced,
                     may_stop,
                     ..
                 } => {
-                    answer = Some(PeerAnswer::Heartbeat {
+                    response = Some(PeerResponse::Heartbeat {
                         code,
                         fenced,
                         may_stop,
@@ -231,7 +235,7 @@ impl Core {
                 }
             }
         }
-        answer
+        response
     }
 
     /// Repairs the quorum membership of a broker that keeps registering because it does not receive
@@ -268,7 +272,7 @@ impl Core {
             leading.balance_at = later(now, BALANCE_INTERVAL_MS);
         }
         let moves = match self.identity().rebalance.leaders {
-            true => self.cluster().unbalanced_leaders(MOVES_AT_A_TIME),
+            true => self.cluster().unbalanced_leaders(MAX_CONCURRENT_MOVES),
             false => Vec::new(),
         };
         if !moves.is_empty() {

@@ -20,9 +20,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
-    Broker, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerAnswer, PeerRequest,
+    Broker, Introduction, MAX_PEER_ADDRESSES, PeerAddress, PeerRequest, PeerResponse,
 };
 
 use super::core::Core;
@@ -41,7 +41,7 @@ const QUERY_INTERVAL_MS: u64 = 100;
 const MISTAKEN_MS: u64 = 1_000;
 
 /// Timeout for a query. An unreachable broker must not delay the next query for long.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Returns the leader known to the quorum, or else the one that another broker reported.
@@ -90,7 +90,7 @@ impl Core {
         }
         self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
         self.leader_discovery.unreached = None;
-        let Some(to) = self.next_to_meet() else {
+        let Some(to) = self.next_to_query() else {
             return;
         };
         let id = self.compare_before_joining(to);
@@ -115,11 +115,11 @@ impl Core {
     }
 
     /// Handles the response to a discovery query. Returns `false` if `id` is another call.
-    pub(super) fn met(
+    pub(super) fn handle_discovery_response(
         &mut self,
         now: Timestamp,
         id: u64,
-        result: &Result<PeerAnswer, Refusal>,
+        result: &Result<PeerResponse, Rejection>,
     ) -> bool {
         match self.leader_discovery.query {
             Some(DiscoveryQuery::Founding { id: query_id, of }) if query_id == id => {
@@ -127,12 +127,12 @@ impl Core {
                 self.leader_discovery.query = None;
                 self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
                 // An older version does not support the request.
-                let has_answered = match result {
+                let has_responded = match result {
                     Ok(_) => true,
-                    Err(refusal) => refusal.code == ErrorCode::InvalidRequest,
+                    Err(rejection) => rejection.code == ErrorCode::InvalidRequest,
                 };
-                if has_answered && !self.is_foreign_broker(of) {
-                    let id = self.call(of, &PeerRequest::Introduce, ANSWER_TIMEOUT);
+                if has_responded && !self.is_foreign_broker(of) {
+                    let id = self.call(of, &PeerRequest::Introduce, RESPONSE_TIMEOUT);
                     self.leader_discovery.query = Some(DiscoveryQuery::Brokers { id });
                 }
                 return true;
@@ -143,7 +143,7 @@ impl Core {
         self.leader_discovery.query = None;
         self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
         match result {
-            Ok(PeerAnswer::Introduction(Introduction { leader, brokers })) => {
+            Ok(PeerResponse::Introduction(Introduction { leader, brokers })) => {
                 let me = self.identity().broker;
                 self.leader_discovery.reported_leader = leader.filter(|leader| *leader != me);
                 let known = &mut self.leader_discovery.peers;
@@ -152,16 +152,16 @@ impl Core {
                     known.pop_last();
                 }
                 self.introduce(brokers.iter().cloned());
-                self.note_reported_as_leader(now, *leader == Some(me));
+                self.record_reported_as_leader(now, *leader == Some(me));
             }
             Ok(_) => tracing::debug!("unexpected response to a discovery request"),
-            Err(refusal) => tracing::debug!(%refusal, "a discovery request failed"),
+            Err(rejection) => tracing::debug!(refusal = %rejection, "a discovery request failed"),
         }
         true
     }
 
     /// Reports a duplicate broker ID if peers keep naming this broker as the leader.
-    fn note_reported_as_leader(&mut self, now: Timestamp, is_reported_as_leader: bool) {
+    fn record_reported_as_leader(&mut self, now: Timestamp, is_reported_as_leader: bool) {
         if !is_reported_as_leader {
             self.leader_discovery.mistaken = None;
             return;
@@ -169,7 +169,7 @@ impl Core {
         let since = *self.leader_discovery.mistaken.get_or_insert(now);
         if now >= later(since, MISTAKEN_MS) {
             let me = self.identity().broker;
-            self.complain(&Refusal::new(
+            self.report_error(&Rejection::new(
                 ErrorCode::DuplicateBrokerRegistration,
                 format!("another process is running as broker {me} and leads the metadata quorum"),
             ));
@@ -185,7 +185,7 @@ impl Core {
     }
 
     /// Returns the next known broker to query, round-robin.
-    fn next_to_meet(&mut self) -> Option<BrokerId> {
+    fn next_to_query(&mut self) -> Option<BrokerId> {
         let known = self.known_brokers();
         let turn = self.leader_discovery.turn.checked_rem(known.len())?;
         self.leader_discovery.turn = turn + 1;

@@ -13,7 +13,7 @@
 //! | `asks` | pending changes: proposed here, forwarded, or waiting for a leader |
 //! | `projection` | the state on which the leader plans requests, including uncommitted changes |
 //! | `snapshots` | decides when a snapshot is due |
-//! | `inquiries` | quorum status requests |
+//! | `status_requests` | quorum status requests |
 //! | `lifecycle` | this broker's registration, heartbeats and shutdown |
 //! | `leader` | the leader's duties: founding, leases, preferred leaders |
 //! | `balancing` | load reports, and the moves of the balancer |
@@ -43,22 +43,22 @@ mod balancing;
 mod client;
 mod condition;
 mod core;
-mod draw;
+mod environment;
 mod foundings;
-mod inquiries;
 mod leader;
 mod leader_discovery;
 mod lifecycle;
 mod listeners;
 mod metadata_log;
-mod outside;
 mod port_probes;
 mod projection;
+mod random_ids;
 mod recent_deletions;
 mod run;
 mod snapshots;
 mod start;
 mod state;
+mod status_requests;
 mod stored;
 mod voters;
 
@@ -67,17 +67,17 @@ use millrace_replication::cluster::{
     Changed, Cluster, ClusterSnapshotError, Endpoint, LeaseSettings, VoterSettings,
 };
 use millrace_replication::quorum::{QuorumSettings, QuorumStatus, RecoveryError};
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 
 pub use access_guard::AccessGuard;
 pub use client::ControllerClient;
-pub use draw::{random_cluster_id, random_incarnation, random_topic_id};
+pub use environment::{NoPeers, PeerTransport, ShardTime, Time};
 pub use listeners::{KAFKA_LISTENER, QUIC_LISTENER, endpoint_name, kafka_endpoint};
 pub use metadata_log::{
     DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
 };
 pub use millrace_replication::cluster::balancer::Rebalance;
-pub use outside::{NoPeers, PeerTransport, ShardTime, Time};
+pub use random_ids::{random_cluster_id, random_incarnation, random_topic_id};
 pub use run::Controller;
 pub use state::condition::{Condition, DiskProbe, FullFile, FullFiles, Outdated};
 pub use stored::stored_cluster;
@@ -278,7 +278,7 @@ pub enum ControllerError {
     Unreleased,
     /// The cluster state rejects this broker's registration.
     #[error("this broker cannot load its metadata: {0}")]
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
-    Command, CommandResult, FEATURE_LEVELS, Heartbeat, LeaseInput, MetadataChange, PeerAnswer,
-    PeerRequest, Registration,
+    Command, CommandResult, FEATURE_LEVELS, Heartbeat, LeaseInput, MetadataChange, PeerRequest,
+    PeerResponse, Registration,
 };
 use millrace_replication::quorum::{Index, Input, PeerStatus};
 
@@ -19,11 +19,11 @@ use super::state::replies::Outcome;
 
 /// Interval between registration attempts. Several are needed while the previous incarnation still
 /// holds a lease.
-const REGISTER_AGAIN_MS: u64 = 200;
+const REGISTRATION_RETRY_MS: u64 = 200;
 
 /// Number of rejected registrations that is normal at startup, when the cluster is not founded yet
 /// or the previous incarnation still holds a lease.
-const USUAL_REFUSALS: u32 = 10;
+const USUAL_REJECTIONS: u32 = 10;
 
 /// After this many successful registrations that never appear in its own metadata, the broker logs
 /// the likely cause and backs off.
@@ -136,23 +136,25 @@ impl Core {
                 .unseen_registrations
                 .saturating_sub(MAX_UNSEEN_REGISTRATIONS)
                 .min(5);
-        self.lifecycle.register_at = later(now, REGISTER_AGAIN_MS * backoff);
+        self.lifecycle.register_at = later(now, REGISTRATION_RETRY_MS * backoff);
         match outcome {
-            Ok(answer) => {
-                self.lifecycle.complaint = None;
-                self.lifecycle.refusals = 0;
+            Ok(response) => {
+                self.lifecycle.last_error = None;
+                self.lifecycle.rejections = 0;
                 // The same epoch as before means that the broker was never unregistered.
                 self.lifecycle
                     .unregistered
-                    .take_if(|epoch| *answer == CommandResult::Registered(*epoch));
+                    .take_if(|epoch| *response == CommandResult::Registered(*epoch));
                 self.lifecycle.beat_at = now;
                 self.count_unseen_registration();
             }
-            Err(refusal) => {
-                self.lifecycle.refusals += 1;
-                match self.lifecycle.refusals > USUAL_REFUSALS {
-                    true => self.complain(refusal),
-                    false => tracing::debug!(%refusal, "this broker is not registered yet"),
+            Err(rejection) => {
+                self.lifecycle.rejections += 1;
+                match self.lifecycle.rejections > USUAL_REJECTIONS {
+                    true => self.report_error(rejection),
+                    false => {
+                        tracing::debug!(refusal = %rejection, "this broker is not registered yet")
+                    }
                 }
             }
         }
@@ -191,9 +193,9 @@ impl Core {
         }
     }
 
-    pub(super) fn complain(&mut self, refusal: &Refusal) {
-        if self.lifecycle.complaint.replace(refusal.code) != Some(refusal.code) {
-            tracing::warn!(%refusal, "this broker is not registered in the cluster; retrying");
+    pub(super) fn report_error(&mut self, rejection: &Rejection) {
+        if self.lifecycle.last_error.replace(rejection.code) != Some(rejection.code) {
+            tracing::warn!(refusal = %rejection, "this broker is not registered in the cluster; retrying");
         }
     }
 
@@ -221,8 +223,8 @@ impl Core {
         };
         self.monitor.lease_renewed(now);
         let beat = self.beat(epoch);
-        let answer = self.handle_lease(now, LeaseInput::Heartbeat(beat));
-        if let Some(PeerAnswer::Heartbeat { may_stop, .. }) = answer {
+        let response = self.handle_lease(now, LeaseInput::Heartbeat(beat));
+        if let Some(PeerResponse::Heartbeat { may_stop, .. }) = response {
             self.may_stop(may_stop);
         }
     }
@@ -243,18 +245,18 @@ impl Core {
         }
     }
 
-    pub(super) fn beat_answered(
+    pub(super) fn handle_heartbeat_response(
         &mut self,
         now: Timestamp,
         id: u64,
-        result: Result<PeerAnswer, Refusal>,
+        result: Result<PeerResponse, Rejection>,
     ) {
         if self.lifecycle.beating != Some(id) {
             return;
         }
         self.lifecycle.beating = None;
         match result {
-            Ok(PeerAnswer::Heartbeat { code, may_stop, .. }) => {
+            Ok(PeerResponse::Heartbeat { code, may_stop, .. }) => {
                 self.leader_reached();
                 match code {
                     ErrorCode::None => self.monitor.lease_renewed(now),
@@ -269,7 +271,7 @@ impl Core {
                         {
                             self.lifecycle.unregistered = self.broker_epoch();
                         }
-                        self.complain(&Refusal::new(code, "the heartbeat was rejected"));
+                        self.report_error(&Rejection::new(code, "the heartbeat was rejected"));
                     }
                 }
                 self.may_stop(may_stop);
@@ -289,7 +291,7 @@ impl Core {
     }
 
     /// Starts a controlled shutdown. `reply` is signalled when the broker may stop.
-    pub(super) fn prepare_to_stop(&mut self, now: Timestamp, reply: flume::Sender<()>) {
+    pub(super) fn prepare_shutdown(&mut self, now: Timestamp, reply: flume::Sender<()>) {
         let until = later(now, STOP_TIMEOUT_MS);
         let stop = self.lifecycle.stop.get_or_insert(Stop {
             until,

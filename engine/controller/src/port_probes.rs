@@ -25,7 +25,7 @@ impl Core {
         }
         self.port_probes.at = later(now, PROBE_INTERVAL_MS);
         for broker in self.missed() {
-            if self.port_probes.under_way.insert(broker) {
+            if self.port_probes.in_flight.insert(broker) {
                 self.probe_port(broker);
             }
         }
@@ -42,7 +42,7 @@ impl Core {
 
     /// Handles the result of a probe.
     pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_gone: bool) {
-        self.port_probes.under_way.remove(&broker);
+        self.port_probes.in_flight.remove(&broker);
         if !is_gone {
             self.port_probes.gone.remove(&broker);
             return;

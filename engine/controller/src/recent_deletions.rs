@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use millrace_model::{ErrorCode, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterRequest, Command};
 
 /// Maximum number of remembered deletions. A request is retried for only a few seconds.
@@ -25,14 +25,14 @@ impl RecentDeletions {
     }
 
     /// Rejects the creation of such a topic. A client's retry gets a new ID.
-    pub(crate) fn check(&self, request: &ClusterRequest) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, request: &ClusterRequest) -> Result<(), Rejection> {
         match request {
             ClusterRequest::CreateTopic { name, id, .. }
             | ClusterRequest::CreateAssignedTopic { name, id, .. }
                 if self.0.contains(id) =>
             {
                 let message = format!("topic `{name}` was deleted before this request completed");
-                Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+                Err(Rejection::new(ErrorCode::RequestTimedOut, message))
             }
             _ => Ok(()),
         }

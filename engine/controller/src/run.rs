@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::LoadReport;
 use millrace_replication::quorum::{Index, Input, Write, WriteId};
 use millrace_runtime::across;
@@ -22,8 +22,8 @@ use super::Published;
 use super::balancing::Round;
 use super::client::{ControllerClient, InboundMessage, Inbox, Submission};
 use super::core::{Call, Core};
+use super::environment::{PeerTransport, Time};
 use super::metadata_log::{MetadataLog, MetadataLogError};
-use super::outside::{PeerTransport, Time};
 use super::state::balancing::LoadRequest;
 use super::state::condition::Condition;
 use super::state::pending_changes::ChangeOrigin;
@@ -45,9 +45,9 @@ enum Event {
     Failed(MetadataLogError),
     Published(Index),
     Encoded(Index, Bytes),
-    Measured(LoadRequest, Result<LoadReport, Refusal>),
+    Measured(LoadRequest, Result<LoadReport, Rejection>),
     Planned(Box<Round>),
-    Called(u64, Result<Bytes, Refusal>),
+    Called(u64, Result<Bytes, Rejection>),
     Probed(BrokerId, bool),
     TimePassed,
     /// All clients have been dropped.
@@ -86,7 +86,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         self,
         out: impl PeerTransport,
         publish: impl AsyncFn(Published),
-        measure: impl AsyncFn() -> Result<LoadReport, Refusal>,
+        measure: impl AsyncFn() -> Result<LoadReport, Rejection>,
     ) {
         let Self {
             mut core,
@@ -109,7 +109,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let (mut claimed, mut reported) = (None, Condition::default());
         loop {
             core.tick(time.now());
-            let claim = core.foundings.claim();
+            let claim = core.founding_ids.claim();
             if claimed.replace(claim) != Some(claim) {
                 out.claim(claim);
             }
@@ -123,7 +123,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             }
             for mut call in network.calls {
                 call.timeout += Duration::from_millis(core.monitor.overload.grace_ms(time.now()));
-                let carried = carry(Rc::clone(&out), time.clone(), call);
+                let carried = send_request(Rc::clone(&out), time.clone(), call);
                 work.calls.push(Box::pin(carried));
             }
             for broker in network.port_probes {
@@ -133,7 +133,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             }
             let peers = network.peers;
             if !peers.is_empty() {
-                out.meet(&peers);
+                out.add_addresses(&peers);
             }
             work.disk.write(&mut core);
             if work.publishing.is_none() {
@@ -179,7 +179,7 @@ struct Work<'a, J> {
     encoding: Option<Local<'static, (Index, Bytes)>>,
     measuring: Option<Local<'a, Event>>,
     planning: Option<Local<'a, Event>>,
-    calls: Vec<Local<'static, (u64, Result<Bytes, Refusal>)>>,
+    calls: Vec<Local<'static, (u64, Result<Bytes, Rejection>)>>,
     port_probes: Vec<Local<'static, (BrokerId, bool)>>,
 }
 
@@ -288,11 +288,11 @@ async fn persist<J: MetadataLog>(mut metadata_log: J, writes: Vec<Write>) -> Wri
 }
 
 /// Sends a request to another controller, with a timeout.
-async fn carry<T: Time>(
+async fn send_request<T: Time>(
     out: Rc<impl PeerTransport>,
     time: T,
     call: Call,
-) -> (u64, Result<Bytes, Refusal>) {
+) -> (u64, Result<Bytes, Rejection>) {
     let Call {
         id,
         to,
@@ -302,7 +302,7 @@ async fn carry<T: Time>(
     let late = async {
         time.sleep(timeout).await;
         let message = format!("broker {to} did not answer in time");
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+        Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
     (id, or(out.call(to, request), late).await)
 }
@@ -385,11 +385,11 @@ fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
         }
         Submission::Peer(from, request, reply) => core.serve(now, from, &request, reply),
         Submission::Status(reply) => drop(reply.try_send(core.status())),
-        Submission::Inquire(reply) => core.inquire(now, reply),
+        Submission::Inquire(reply) => core.request_status(now, reply),
         Submission::Survey(reply) => core.survey(now, reply),
         Submission::BalancePlan(reply) => drop(reply.try_send(core.balancing.plan.clone())),
         Submission::Configure(settings) => core.configure(settings),
         Submission::Probed(probe) => core.monitor.probed(probe),
-        Submission::PrepareToStop(reply) => core.prepare_to_stop(now, reply),
+        Submission::PrepareToStop(reply) => core.prepare_shutdown(now, reply),
     }
 }

@@ -8,21 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, Command, FOUNDING_LEVEL, PeerAddress};
 use millrace_replication::quorum::{Entry, Index, Payload, Quorum, Recovered, Write, WriteId};
 use millrace_storage::disk::Disk;
 
 use super::client::ControllerClient;
 use super::core::Core;
+use super::environment::Time;
 use super::leader_discovery::peer_address;
 use super::listeners::QUIC_LISTENER;
 use super::metadata_log::{
     DiskMetadataLog, MetadataLog, MetadataLogError, QUORUM_DIR, RecoveredMetadata,
 };
-use super::outside::Time;
 use super::run::Controller;
-use super::state::foundings::Foundings;
+use super::state::foundings::FoundingIds;
 use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
@@ -69,7 +69,7 @@ impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
             opened => opened?,
         };
         if recovered == RecoveredMetadata::default() {
-            refuse_unreleased(&disk, metadata).await?;
+            reject_unreleased(&disk, metadata).await?;
         }
         Self::open(metadata_log, recovered, identity, time).await
     }
@@ -99,8 +99,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         };
         let former = former_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
-        let foundings = Foundings::new(&cluster, &recovered.entries, now);
-        let places = places(&identity, &cluster, &recovered.entries);
+        let founding_ids = FoundingIds::new(&cluster, &recovered.entries, now);
+        let addresses = peer_addresses(&identity, &cluster, &recovered.entries);
         let mut quorum = Quorum::new(
             identity.broker,
             identity.quorum,
@@ -112,8 +112,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let voters = quorum.status().membership.voters;
         let votes_alone = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;
-        let mut core = Core::new(identity, quorum, cluster, foundings, now);
-        core.introduce(places);
+        let mut core = Core::new(identity, quorum, cluster, founding_ids, now);
+        core.introduce(addresses);
         if votes_alone && others.is_empty() {
             begin_alone(&mut core, &mut metadata_log, former, &time).await?;
         }
@@ -164,7 +164,7 @@ async fn found<J: MetadataLog>(
 
 /// Rejects metadata in `metadata/logs`, where builds before the first release kept it. Starting
 /// with empty metadata beside it would lose every topic.
-async fn refuse_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), ControllerError> {
+async fn reject_unreleased<D: Disk>(disk: &D, metadata: &Path) -> Result<(), ControllerError> {
     match disk.list(&metadata.join("logs")).await {
         Ok(_) => Err(ControllerError::Unreleased),
         Err(error) if error.is_not_found() => Ok(()),
@@ -197,7 +197,11 @@ fn former_epoch(
 /// Returns the last registered addresses of the other brokers, including uncommitted ones. The
 /// commit index is unknown until a leader is elected, and brokers that start together with only one
 /// configured address need these to elect one.
-fn places(identity: &ControllerIdentity, cluster: &Cluster, entries: &[Entry]) -> Vec<PeerAddress> {
+fn peer_addresses(
+    identity: &ControllerIdentity,
+    cluster: &Cluster,
+    entries: &[Entry],
+) -> Vec<PeerAddress> {
     let known = cluster.brokers().filter_map(peer_address);
     let mut known: BTreeMap<BrokerId, PeerAddress> = known.map(|it| (it.broker, it)).collect();
     for entry in entries.iter().filter(|it| it.index > cluster.applied()) {
@@ -209,13 +213,13 @@ fn places(identity: &ControllerIdentity, cluster: &Cluster, entries: &[Entry]) -
         };
         let mut endpoints = registration.endpoints.into_iter();
         if let Some(quic) = endpoints.find(|it| it.listener == QUIC_LISTENER) {
-            let place = PeerAddress {
+            let address = PeerAddress {
                 broker: registration.id,
                 host: quic.host,
                 port: quic.port,
                 shards: registration.shards,
             };
-            known.insert(place.broker, place);
+            known.insert(address.broker, address);
         }
     }
     known.remove(&identity.broker);
@@ -280,8 +284,8 @@ async fn begin_alone<J: MetadataLog, T: Time>(
         return Err(ControllerError::Command(failure.to_owned()));
     }
     if !core.serves() {
-        let refusal = Refusal::new(ErrorCode::InvalidRequest, "its registration was rejected");
-        return Err(ControllerError::Refused(refusal));
+        let rejection = Rejection::new(ErrorCode::InvalidRequest, "its registration was rejected");
+        return Err(ControllerError::Refused(rejection));
     }
     // Discard the change list, because the shards start from the current state.
     core.publish();
@@ -315,8 +319,8 @@ impl Core {
         let epoch = BrokerEpoch(self.quorum().status().last.0 + 2);
         self.propose_unseen(&Command::Register(registration));
         self.propose_unseen(&Command::Unfence { broker, epoch });
-        if let Some(founding) = self.first_founding() {
-            self.propose_unseen(&founding);
+        if let Some(founding_id) = self.first_founding() {
+            self.propose_unseen(&founding_id);
         }
         self.feed_queued(now);
     }

@@ -13,7 +13,7 @@ pub(super) const VOTERS_INTERVAL_MS: u64 = 500;
 
 impl Core {
     /// As the leader, takes the next automatic step, if any.
-    pub(super) fn look_at_voters(&mut self, now: Timestamp) {
+    pub(super) fn check_voters(&mut self, now: Timestamp) {
         match self.next_voter_step(now) {
             None => {}
             Some(VoterStep::Change(change)) => {
@@ -41,7 +41,7 @@ impl Core {
         change: VoterChange,
     ) {
         match self.voter_step_for(now, change) {
-            Err(refusal) => self.answer(now, pending, self.applied(), Err(refusal)),
+            Err(rejection) => self.respond(now, pending, self.applied(), Err(rejection)),
             Ok(VoterStep::Change(change)) => {
                 tracing::info!(
                     ?change,
@@ -53,7 +53,7 @@ impl Core {
                 tracing::info!(%to, "transferring quorum leadership on request");
                 self.queue(Input::TransferLeadership { to });
                 // The retry goes to the new leader.
-                self.try_again(now, pending);
+                self.retry(now, pending);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
 use millrace_wire::{InterBrokerApi, InterBrokerRequest};
@@ -19,7 +19,7 @@ use crate::operations::shared_store::StoreIdRequest;
 pub fn dispatch(
     shard: &Rc<Shard>,
     request: InterBrokerRequest,
-) -> ServiceFuture<'_, Result<String, Refusal>> {
+) -> ServiceFuture<'_, Result<String, Rejection>> {
     match request.api {
         InterBrokerApi::ShareGroup => Box::pin(handle::<ShareRequest>(shard, request)),
         InterBrokerApi::ClusterQuery => Box::pin(handle::<QueryEnvelope>(shard, request)),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_lite::future::poll_once;
 use millrace_model::{BatchHeader, ErrorCode, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
 use millrace_shard::join::immediately;
@@ -71,9 +71,10 @@ pub(crate) async fn read_frame(
 }
 
 /// Waits until the offsets of a read-only partition are current.
-pub(crate) async fn refresh_offsets(partition: &Partition) -> Result<(), Refusal> {
+pub(crate) async fn refresh_offsets(partition: &Partition) -> Result<(), Rejection> {
     let refreshed = partition.refresh_offsets().await;
-    refreshed.map_err(|error| Refusal::new(error.code(), format!("{}: {error}", partition.name())))
+    refreshed
+        .map_err(|error| Rejection::new(error.code(), format!("{}: {error}", partition.name())))
 }
 
 /// Data in memory is read in the foreground, unless `before` shows that the consumer had to wait
@@ -163,7 +164,7 @@ pub(crate) fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -
 
 /// Waits until the whole log is committed. The previous leader may have acknowledged more than this
 /// one initially knows to be committed.
-pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Refusal> {
+pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Rejection> {
     let end = partition.log().accepted_end();
     loop {
         let changed = partition.log().changed();
@@ -190,7 +191,7 @@ pub(crate) async fn append(
     partition: &Rc<Partition>,
     batch: &Bytes,
     growth: Option<Permit>,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     let (completion, now) = (Rc::new(Completion::default()), millrace_runtime::now());
     partition.append(ProducedBatch {
         sent: BatchInput::Batch(batch),
@@ -200,13 +201,13 @@ pub(crate) async fn append(
         turn: now,
         growth,
         completion: Rc::clone(&completion) as Rc<dyn Settle>,
-        place: LaneSlot(0),
+        slot: LaneSlot(0),
         acks: Acks::All,
     })?;
     let ack = completion.0.wait().await.ack;
     match ErrorCode::from_i16(ack.code) {
         ErrorCode::None => Ok(ack.base_offset),
-        code => Err(Refusal::new(code, "the record was not stored")),
+        code => Err(Rejection::new(code, "the record was not stored")),
     }
 }
 

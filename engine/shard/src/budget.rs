@@ -326,9 +326,9 @@ mod tests {
         );
         let _all = budget.try_acquire(100).unwrap().unwrap();
         let wakes = Arc::<Wakes>::default();
-        let refused = wakes.poll(pin!(budget.acquire(1)));
+        let rejected = wakes.poll(pin!(budget.acquire(1)));
         assert!(matches!(
-            refused,
+            rejected,
             Poll::Ready(Err(BudgetError::TooManyWaiters(0)))
         ));
     }

@@ -46,13 +46,13 @@ pub fn until(at: Timestamp) -> Option<Duration> {
     comes.then_some(Duration::from_millis(millis))
 }
 
-/// Advances the clock. Returns `false` and changes nothing if the total offset would exceed `most`.
+/// Advances the clock. Returns `false` and changes nothing if the total offset would exceed `max`.
 /// The caller must wake the tasks whose deadlines have passed.
-pub fn turn(by: Duration, most: Duration) -> bool {
+pub fn turn(by: Duration, max: Duration) -> bool {
     let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
     let turned = AHEAD_MS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ahead| {
         let ahead = ahead.checked_add(millis(by))?;
-        (ahead <= millis(most)).then_some(ahead)
+        (ahead <= millis(max)).then_some(ahead)
     });
     turned.is_ok()
 }

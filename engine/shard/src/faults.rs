@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of active faults.
-const MOST: usize = 100;
+const MAX_FAULTS: usize = 100;
 
 static ANY: AtomicBool = AtomicBool::new(false);
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
@@ -49,7 +49,7 @@ pub fn plant(fault: Fault) -> bool {
     let mut all = faults();
     all.retain(|known| (known.request, &known.topic) != (fault.request, &fault.topic));
     if fault.count > 0 {
-        if all.len() == MOST {
+        if all.len() == MAX_FAULTS {
             return false;
         }
         all.push(fault);
@@ -73,23 +73,23 @@ pub fn any() -> bool {
 /// # Errors
 /// The injected error.
 #[inline]
-pub fn strike(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
+pub fn trigger(request: FaultTarget, topic: &str) -> Result<(), Rejection> {
     match any() {
         false => Ok(()),
-        true => strike_one(request, topic),
+        true => trigger_one(request, topic),
     }
 }
 
 #[cold]
-fn strike_one(request: FaultTarget, topic: &str) -> Result<(), Refusal> {
+fn trigger_one(request: FaultTarget, topic: &str) -> Result<(), Rejection> {
     let mut all = faults();
     let mut found = all.iter_mut();
     let Some(fault) = found.find(|fault| fault.request == request && fault.topic == topic) else {
         return Ok(());
     };
     fault.count -= 1;
-    let refusal = Refusal::new(fault.error, "this error was injected by a test");
+    let rejection = Rejection::new(fault.error, "this error was injected by a test");
     all.retain(|fault| fault.count > 0);
     ANY.store(!all.is_empty(), Ordering::Relaxed);
-    Err(refusal)
+    Err(rejection)
 }

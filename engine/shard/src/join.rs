@@ -5,11 +5,11 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 /// Polls futures in order until all have completed. The first poll polls every future.
-pub struct Together<'a> {
+pub struct JoinAll<'a> {
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
 }
 
-impl<'a> Together<'a> {
+impl<'a> JoinAll<'a> {
     pub fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
         let boxed = |future| Some(Box::pin(future) as Pin<Box<dyn Future<Output = ()> + 'a>>);
         let futures = futures.into_iter().map(boxed).collect();
@@ -17,7 +17,7 @@ impl<'a> Together<'a> {
     }
 }
 
-impl Future for Together<'_> {
+impl Future for JoinAll<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -56,7 +56,7 @@ pub async fn all<T, F: Future<Output = T>>(
         let some: Vec<F> = futures.by_ref().take(at_a_time).collect();
         let mut results: Vec<Option<T>> = some.iter().map(|_| None).collect();
         let each = some.into_iter().zip(&mut results);
-        Together::new(each.map(|(future, result)| async move { *result = Some(future.await) }))
+        JoinAll::new(each.map(|(future, result)| async move { *result = Some(future.await) }))
             .await;
         given.extend(results.into_iter().flatten());
     }
@@ -85,21 +85,21 @@ mod tests {
 
     #[test]
     fn results_are_ordered_and_concurrency_is_bounded() {
-        let (under_way, most) = (Cell::new(0), Cell::new(0));
+        let (in_flight, max) = (Cell::new(0), Cell::new(0));
         let work = |number: usize| {
-            let (under_way, most) = (&under_way, &most);
+            let (in_flight, max) = (&in_flight, &max);
             async move {
-                under_way.set(under_way.get() + 1);
-                most.set(under_way.get().max(most.get()));
+                in_flight.set(in_flight.get() + 1);
+                max.set(in_flight.get().max(max.get()));
                 for _ in 0..(7 - number) {
                     yield_now().await;
                 }
-                under_way.set(under_way.get() - 1);
+                in_flight.set(in_flight.get() - 1);
                 number
             }
         };
         let results = block_on(all((0..7).map(work), 3));
         assert_eq!(results, [0, 1, 2, 3, 4, 5, 6]);
-        assert_eq!(most.get(), 3);
+        assert_eq!(max.get(), 3);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Instant;
 use millrace_model::{ErrorCode, Offset};
 use millrace_wire::Ack;
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::trace::Trace;
 
 /// The result of appending a frame, and the time its acknowledgement became due.
@@ -29,7 +29,7 @@ pub struct Outcome {
 
 impl Outcome {
     /// Returns the outcome of a rejected frame.
-    pub fn refused(code: ErrorCode, log_start: Offset) -> Self {
+    pub fn rejected(code: ErrorCode, log_start: Offset) -> Self {
         let ack = Ack::refused(code, log_start);
         Self {
             ack,
@@ -42,7 +42,7 @@ impl Outcome {
 /// A receiver of the outcomes of frames and batches.
 pub trait Settle {
     /// Reports the outcome for a slot. Must be called once per slot.
-    fn settle(&self, place: LaneSlot, outcome: Outcome);
+    fn settle(&self, slot: LaneSlot, outcome: Outcome);
 }
 
 /// The slot of a request in a lane.
@@ -60,12 +60,12 @@ pub struct Lane<T = Outcome> {
     /// Whether the running task polls the writer next.
     is_writer_next: Cell<bool>,
     /// Notified when a slot is settled or taken, or the lane is closed.
-    changed: Notice,
+    changed: Notify,
 }
 
 impl Settle for Lane<Outcome> {
-    fn settle(&self, place: LaneSlot, outcome: Outcome) {
-        Lane::settle(self, place, outcome);
+    fn settle(&self, slot: LaneSlot, outcome: Outcome) {
+        Lane::settle(self, slot, outcome);
     }
 }
 
@@ -78,7 +78,7 @@ impl<T> Lane<T> {
             entries: RefCell::default(),
             closed: Cell::new(false),
             is_writer_next: Cell::new(false),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 
@@ -90,8 +90,8 @@ impl<T> Lane<T> {
     }
 
     /// Stores the response for a slot.
-    pub fn settle(&self, place: LaneSlot, answer: T) {
-        let at = place
+    pub fn settle(&self, slot: LaneSlot, response: T) {
+        let at = slot
             .0
             .checked_sub(self.front.get())
             .expect("a slot is completed only once");
@@ -100,7 +100,7 @@ impl<T> Lane<T> {
             let mut entries = self.entries.borrow_mut();
             let entry = &mut entries[at];
             assert!(entry.is_none(), "a slot is completed only once");
-            *entry = Some(answer);
+            *entry = Some(response);
             at == 0
         };
         if first && self.is_writer_next.get() {
@@ -138,9 +138,9 @@ impl<T> Lane<T> {
         let mut entries = self.entries.borrow_mut();
         let before = into.len();
         while into.len() - before < limit
-            && let Some(answer) = entries.front_mut().and_then(Option::take)
+            && let Some(response) = entries.front_mut().and_then(Option::take)
         {
-            into.push(answer);
+            into.push(response);
             entries.pop_front();
         }
         let taken = into.len() - before;
@@ -187,19 +187,19 @@ mod tests {
         Lane::new(LIMIT)
     }
 
-    fn refused(code: ErrorCode) -> Outcome {
-        Outcome::refused(code, Offset::ZERO)
+    fn rejected(code: ErrorCode) -> Outcome {
+        Outcome::rejected(code, Offset::ZERO)
     }
 
     #[test]
     fn results_are_returned_in_slot_order() {
         let lane = lane();
         let (first, second) = (lane.reserve(), lane.reserve());
-        lane.settle(second, refused(ErrorCode::InvalidRecord));
+        lane.settle(second, rejected(ErrorCode::InvalidRecord));
         let mut taken = Vec::new();
         lane.take_settled(&mut taken, 10);
         assert!(taken.is_empty());
-        lane.settle(first, refused(ErrorCode::CorruptMessage));
+        lane.settle(first, rejected(ErrorCode::CorruptMessage));
         assert!(block_on(lane.settled()));
         lane.take_settled(&mut taken, 10);
         let codes: Vec<i16> = taken.iter().map(|outcome| outcome.ack.code).collect();
@@ -215,10 +215,10 @@ mod tests {
     #[test]
     fn a_closed_lane_ends_once_it_is_empty() {
         let lane = lane();
-        let place = lane.reserve();
+        let slot = lane.reserve();
         lane.close();
         assert!(block_on(poll_once(lane.settled())).is_none());
-        lane.settle(place, refused(ErrorCode::InvalidRecord));
+        lane.settle(slot, rejected(ErrorCode::InvalidRecord));
         assert!(block_on(lane.settled()));
         lane.take_settled(&mut Vec::new(), 1);
         assert!(!block_on(lane.settled()));
@@ -230,7 +230,7 @@ mod tests {
         let places: Vec<_> = (0..LIMIT).map(|_| lane.reserve()).collect();
         let mut room = std::pin::pin!(lane.room());
         assert!(block_on(poll_once(&mut room)).is_none());
-        lane.settle(places[0], refused(ErrorCode::InvalidRecord));
+        lane.settle(places[0], rejected(ErrorCode::InvalidRecord));
         lane.take_settled(&mut Vec::new(), 1);
         assert!(block_on(poll_once(&mut room)).is_some());
     }

@@ -10,12 +10,12 @@ use slab::Slab;
 
 /// Wakes all waiting tasks on each notification.
 #[derive(Debug, Default)]
-pub struct Notice {
+pub struct Notify {
     generation: Cell<u64>,
     waiters: RefCell<Slab<Waker>>,
 }
 
-impl Notice {
+impl Notify {
     /// Wakes all current waiters.
     pub fn notify(&self) {
         self.notify_without_waking();
@@ -29,7 +29,7 @@ impl Notice {
         self.generation.set(self.generation.get() + 1);
     }
 
-    /// Resolves at the first [`Notice::notify`] after this call.
+    /// Resolves at the first [`Notify::notify`] after this call.
     pub fn notified(&self) -> Notified<'_> {
         Notified {
             notice: self,
@@ -56,9 +56,9 @@ impl Notice {
     }
 }
 
-/// See [`Notice::notified`].
+/// See [`Notify::notified`].
 pub struct Notified<'a> {
-    notice: &'a Notice,
+    notice: &'a Notify,
     seen: u64,
     slot: Option<usize>,
 }
@@ -90,14 +90,14 @@ impl Drop for Notified<'_> {
 /// A one-time event with a value, such as the reason a partition or session ended.
 pub struct Signal<T> {
     value: Cell<Option<T>>,
-    notice: Notice,
+    notice: Notify,
 }
 
 impl<T> Default for Signal<T> {
     fn default() -> Self {
         Self {
             value: Cell::new(None),
-            notice: Notice::default(),
+            notice: Notify::default(),
         }
     }
 }
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_notice_wakes_earlier_waiters() {
-        let notice = Notice::default();
+        let notice = Notify::default();
         let mut waiting = std::pin::pin!(notice.notified());
         assert!(block_on(poll_once(&mut waiting)).is_none());
         notice.notify();
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_cancelled_waiter_frees_its_slot() {
-        let notice = Notice::default();
+        let notice = Notify::default();
         for _ in 0..1_000 {
             block_on(or(notice.notified(), ready(())));
         }

@@ -1,12 +1,12 @@
-//! Converts a refusal for sending to a peer or a native client.
+//! Converts a rejection for sending to a peer or a native client.
 
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_wire::WireError;
 
-/// Returns the wire form of a refusal.
-pub fn wire_error(refusal: Refusal) -> WireError {
+/// Returns the wire form of a rejection.
+pub fn wire_error(rejection: Rejection) -> WireError {
     WireError {
-        code: refusal.code as i16,
-        message: refusal.message,
+        code: rejection.code as i16,
+        message: rejection.message,
     }
 }

@@ -33,12 +33,12 @@ const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Time after which no batch can still be in flight behind a rejected one. A producer that
 /// continued on another broker may never return, or return only after the log has forgotten it.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+const EXPIRES_AFTER: Duration = Duration::from_secs(60);
 
 /// The first rejected batch of each producer, by partition. `K` identifies the partition at the
 /// point of rejection.
-pub struct RefusedSequences<K> {
-    refused: RefCell<BTreeMap<(K, ProducerId), RejectedBatch>>,
+pub struct RejectedSequences<K> {
+    rejected: RefCell<BTreeMap<(K, ProducerId), RejectedBatch>>,
     /// The time of the last scan for expired entries.
     looked_at: Cell<Option<Instant>>,
 }
@@ -55,31 +55,31 @@ struct RejectedBatch {
     behind: usize,
 }
 
-impl<K> Default for RefusedSequences<K> {
+impl<K> Default for RejectedSequences<K> {
     fn default() -> Self {
         Self {
-            refused: RefCell::default(),
+            rejected: RefCell::default(),
             looked_at: Cell::default(),
         }
     }
 }
 
-impl<K: Ord> RefusedSequences<K> {
+impl<K: Ord> RejectedSequences<K> {
     /// Removes expired entries and returns whether no producer is tracked, which is the common
     /// case.
     pub fn is_empty(&self) -> bool {
-        let mut refused = self.refused.borrow_mut();
-        if refused.is_empty() {
+        let mut rejected = self.rejected.borrow_mut();
+        if rejected.is_empty() {
             return true;
         }
         let now = millrace_runtime::now();
-        let is_recent = |at: Instant| now.duration_since(at) < FORGOTTEN_AFTER;
-        let has_looked = self.looked_at.get().is_some_and(is_recent);
-        if !has_looked {
+        let is_recent = |at: Instant| now.duration_since(at) < EXPIRES_AFTER;
+        let has_checked = self.looked_at.get().is_some_and(is_recent);
+        if !has_checked {
             self.looked_at.set(Some(now));
-            refused.retain(|_, first| is_recent(first.at));
+            rejected.retain(|_, first| is_recent(first.at));
         }
-        refused.is_empty()
+        rejected.is_empty()
     }
 
     /// Records a rejected batch if the error is retriable.
@@ -87,18 +87,18 @@ impl<K: Ord> RefusedSequences<K> {
         if !code.is_retriable() {
             return;
         }
-        let mut refused = self.refused.borrow_mut();
+        let mut rejected = self.rejected.borrow_mut();
         let key = (partition, stamp.id);
-        let is_first = refused.get(&key).is_none_or(|known| {
+        let is_first = rejected.get(&key).is_none_or(|known| {
             known.epoch < stamp.epoch
                 || known.epoch == stamp.epoch && !is_after(stamp.base_sequence, known.sequence)
         });
         if !is_first {
             return;
         }
-        if refused.len() >= MAX_PRODUCERS && !refused.contains_key(&key) {
+        if rejected.len() >= MAX_PRODUCERS && !rejected.contains_key(&key) {
             // A full map consists of producers that never retried on this broker.
-            refused.clear();
+            rejected.clear();
         }
         let first = RejectedBatch {
             at: millrace_runtime::now(),
@@ -107,20 +107,20 @@ impl<K: Ord> RefusedSequences<K> {
             code,
             behind: MIN_BEHIND,
         };
-        refused.insert(key, first);
+        rejected.insert(key, first);
     }
 
     /// Returns the error with which to reject a batch that follows a rejected one and is not
     /// `in_turn`.
-    pub(crate) fn refuses(
+    pub(crate) fn rejects(
         &self,
         partition: K,
         stamp: ProducerStamp,
         in_turn: bool,
     ) -> Option<ErrorCode> {
-        let mut refused = self.refused.borrow_mut();
+        let mut rejected = self.rejected.borrow_mut();
         let key = (partition, stamp.id);
-        let first = refused.get_mut(&key)?;
+        let first = rejected.get_mut(&key)?;
         let is_before = is_after(first.sequence, stamp.base_sequence);
         if stamp.epoch < first.epoch || stamp.epoch == first.epoch && is_before {
             return None;
@@ -134,7 +134,7 @@ impl<K: Ord> RefusedSequences<K> {
             first.behind = first.behind.saturating_sub(1);
             return Some(first.code);
         }
-        refused.remove(&key);
+        rejected.remove(&key);
         None
     }
 
@@ -146,22 +146,22 @@ impl<K: Ord> RefusedSequences<K> {
         in_turn: ProducerStamp,
         is_uncommitted: impl FnOnce(Sequence) -> bool,
     ) {
-        let mut refused = self.refused.borrow_mut();
+        let mut rejected = self.rejected.borrow_mut();
         let key = (partition, in_turn.id);
-        let is_committed = refused.get(&key).is_some_and(|first| {
+        let is_committed = rejected.get(&key).is_some_and(|first| {
             first.epoch == in_turn.epoch
                 && is_after(in_turn.base_sequence, first.sequence)
                 && !is_uncommitted(first.sequence)
         });
         if is_committed {
-            refused.remove(&key);
+            rejected.remove(&key);
         }
     }
 
     /// Removes and returns a producer's entry, so that the caller can track it under a more precise
     /// partition key.
     pub fn take(&self, partition: K, id: ProducerId) -> Option<(ProducerStamp, ErrorCode)> {
-        let first = self.refused.borrow_mut().remove(&(partition, id))?;
+        let first = self.rejected.borrow_mut().remove(&(partition, id))?;
         let stamp = ProducerStamp {
             id,
             epoch: first.epoch,
@@ -185,138 +185,141 @@ mod tests {
         }
     }
 
-    fn set_rejection_time(refused_sequences: &RefusedSequences<()>, at: Instant) {
-        for first in refused_sequences.refused.borrow_mut().values_mut() {
+    fn set_rejection_time(rejected_sequences: &RejectedSequences<()>, at: Instant) {
+        for first in rejected_sequences.rejected.borrow_mut().values_mut() {
             first.at = at;
         }
     }
 
     #[test]
     fn batches_after_a_rejected_batch_are_rejected_until_it_is_retried() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note("p", stamp(0, 10), CODE);
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note("p", stamp(0, 10), CODE);
         assert_eq!(
-            refused_sequences.refuses("p", stamp(0, 20), false),
+            rejected_sequences.rejects("p", stamp(0, 20), false),
             Some(CODE)
         );
-        assert_eq!(refused_sequences.refuses("q", stamp(0, 20), false), None);
+        assert_eq!(rejected_sequences.rejects("q", stamp(0, 20), false), None);
         // An earlier batch is resent along with the rejected one.
-        assert_eq!(refused_sequences.refuses("p", stamp(0, 5), false), None);
+        assert_eq!(rejected_sequences.rejects("p", stamp(0, 5), false), None);
         assert_eq!(
-            refused_sequences.refuses("p", stamp(0, 20), false),
+            rejected_sequences.rejects("p", stamp(0, 20), false),
             Some(CODE)
         );
-        assert_eq!(refused_sequences.refuses("p", stamp(0, 10), false), None);
-        assert!(refused_sequences.is_empty());
-        assert_eq!(refused_sequences.refuses("p", stamp(0, 20), false), None);
+        assert_eq!(rejected_sequences.rejects("p", stamp(0, 10), false), None);
+        assert!(rejected_sequences.is_empty());
+        assert_eq!(rejected_sequences.rejects("p", stamp(0, 20), false), None);
     }
 
     #[test]
     fn the_earliest_rejected_sequence_takes_precedence() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, i32::MAX), CODE);
-        refused_sequences.note((), stamp(0, 9), ErrorCode::NotLeaderOrFollower);
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note((), stamp(0, i32::MAX), CODE);
+        rejected_sequences.note((), stamp(0, 9), ErrorCode::NotLeaderOrFollower);
         assert_eq!(
-            refused_sequences.refuses((), stamp(0, 9), false),
+            rejected_sequences.rejects((), stamp(0, 9), false),
             Some(CODE)
         );
-        refused_sequences.note((), stamp(0, i32::MAX - 9), CODE);
+        rejected_sequences.note((), stamp(0, i32::MAX - 9), CODE);
         assert_eq!(
-            refused_sequences.refuses((), stamp(0, i32::MAX), false),
+            rejected_sequences.rejects((), stamp(0, i32::MAX), false),
             Some(CODE)
         );
     }
 
     #[test]
     fn batches_from_earlier_connections_do_not_end_the_rejections() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, 0), CODE);
-        assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-        refused_sequences.note((), stamp(0, 0), CODE);
-        set_rejection_time(&refused_sequences, Instant::now() + FORGOTTEN_AFTER);
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note((), stamp(0, 0), CODE);
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 0), false), None);
+        rejected_sequences.note((), stamp(0, 0), CODE);
+        set_rejection_time(&rejected_sequences, Instant::now() + EXPIRES_AFTER);
         for sequence in (0..100).flat_map(|_| 1..5) {
-            let code = refused_sequences.refuses((), stamp(0, sequence), false);
+            let code = rejected_sequences.rejects((), stamp(0, sequence), false);
             assert_eq!(code, Some(CODE));
         }
     }
 
     #[test]
     fn a_client_can_continue_after_abandoning_a_batch() {
-        let refused_sequences = RefusedSequences::default();
+        let rejected_sequences = RejectedSequences::default();
         // The length of the outage does not prolong the rejections.
         for _ in 0..100 {
-            assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-            refused_sequences.note((), stamp(0, 0), CODE);
+            assert_eq!(rejected_sequences.rejects((), stamp(0, 0), false), None);
+            rejected_sequences.note((), stamp(0, 0), CODE);
         }
         let before = Instant::now().checked_sub(MIN_WAIT);
-        set_rejection_time(&refused_sequences, before.expect("the clock began earlier"));
+        set_rejection_time(
+            &rejected_sequences,
+            before.expect("the clock began earlier"),
+        );
         for sequence in 1..=16 {
-            refused_sequences.note((), stamp(0, sequence + 1), CODE);
+            rejected_sequences.note((), stamp(0, sequence + 1), CODE);
             assert_eq!(
-                refused_sequences.refuses((), stamp(0, sequence), false),
+                rejected_sequences.rejects((), stamp(0, sequence), false),
                 Some(CODE)
             );
         }
-        assert_eq!(refused_sequences.refuses((), stamp(0, 17), false), None);
-        refused_sequences.note((), stamp(0, 18), CODE);
-        assert_eq!(refused_sequences.refuses((), stamp(1, 0), false), None);
-        assert!(refused_sequences.is_empty());
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 17), false), None);
+        rejected_sequences.note((), stamp(0, 18), CODE);
+        assert_eq!(rejected_sequences.rejects((), stamp(1, 0), false), None);
+        assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn an_in_sequence_batch_clears_the_rejection() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, 3), CODE);
-        refused_sequences.forget_committed((), stamp(0, 2), |_| false);
-        assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
-        assert!(!refused_sequences.is_empty());
-        refused_sequences.forget_committed((), stamp(0, 500), |_| false);
-        assert_eq!(refused_sequences.refuses((), stamp(0, 500), true), None);
-        assert!(refused_sequences.is_empty());
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note((), stamp(0, 3), CODE);
+        rejected_sequences.forget_committed((), stamp(0, 2), |_| false);
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 2), true), None);
+        assert!(!rejected_sequences.is_empty());
+        rejected_sequences.forget_committed((), stamp(0, 500), |_| false);
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 500), true), None);
+        assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn a_rejected_batch_stays_first_when_the_log_truncates_it() {
-        let refused_sequences = RefusedSequences::default();
+        let rejected_sequences = RejectedSequences::default();
         // A former leader still has batches 0 and 1 in its log.
-        refused_sequences.note((), stamp(0, 0), CODE);
-        refused_sequences.forget_committed((), stamp(0, 2), |first| first == Sequence(0));
-        assert_eq!(refused_sequences.refuses((), stamp(0, 2), true), None);
-        refused_sequences.note((), stamp(0, 2), CODE);
+        rejected_sequences.note((), stamp(0, 0), CODE);
+        rejected_sequences.forget_committed((), stamp(0, 2), |first| first == Sequence(0));
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 2), true), None);
+        rejected_sequences.note((), stamp(0, 2), CODE);
         // It truncates them and becomes the leader again.
         for sequence in [1, 2] {
-            let code = refused_sequences.refuses((), stamp(0, sequence), false);
+            let code = rejected_sequences.rejects((), stamp(0, sequence), false);
             assert_eq!(code, Some(CODE));
         }
-        assert_eq!(refused_sequences.refuses((), stamp(0, 0), false), None);
-        assert!(refused_sequences.is_empty());
+        assert_eq!(rejected_sequences.rejects((), stamp(0, 0), false), None);
+        assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn a_permanent_rejection_does_not_block_later_batches() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, 0), ErrorCode::MessageTooLarge);
-        assert!(refused_sequences.is_empty());
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note((), stamp(0, 0), ErrorCode::MessageTooLarge);
+        assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn a_producer_that_does_not_retry_expires() {
-        let refused_sequences = RefusedSequences::default();
-        refused_sequences.note((), stamp(0, 0), CODE);
-        assert!(!refused_sequences.is_empty());
-        let before = Instant::now().checked_sub(FORGOTTEN_AFTER);
+        let rejected_sequences = RejectedSequences::default();
+        rejected_sequences.note((), stamp(0, 0), CODE);
+        assert!(!rejected_sequences.is_empty());
+        let before = Instant::now().checked_sub(EXPIRES_AFTER);
         let before = before.expect("the clock began earlier");
-        set_rejection_time(&refused_sequences, before);
-        refused_sequences.looked_at.set(Some(before));
-        assert!(refused_sequences.is_empty());
+        set_rejection_time(&rejected_sequences, before);
+        rejected_sequences.looked_at.set(Some(before));
+        assert!(rejected_sequences.is_empty());
     }
 
     #[test]
     fn the_number_of_producers_is_bounded() {
-        let refused_sequences = RefusedSequences::default();
+        let rejected_sequences = RejectedSequences::default();
         for partition in 0..=MAX_PRODUCERS {
-            refused_sequences.note(partition, stamp(0, 0), CODE);
+            rejected_sequences.note(partition, stamp(0, 0), CODE);
         }
-        assert!(refused_sequences.refused.borrow().len() <= MAX_PRODUCERS);
+        assert!(rejected_sequences.rejected.borrow().len() <= MAX_PRODUCERS);
     }
 }

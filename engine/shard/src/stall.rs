@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use millrace_model::ErrorCode;
 
-use crate::notice::{Notice, Signal};
+use crate::notice::{Notify, Signal};
 
 /// Time in which a client must transfer [`PROGRESS`] bytes to not count as slow.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 pub struct StallWatches {
     watches: RefCell<Vec<Weak<Watch>>>,
     in_progress: Cell<usize>,
-    first_started: Notice,
+    first_started: Notify,
 }
 
 /// Tracks the progress of one client's transfers.
@@ -239,12 +239,12 @@ mod tests {
     fn a_slow_client_is_tolerated_until_its_memory_is_needed() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let held = [100 << 10, 2 << 20, 900 << 10].map(HeldMemory::Budget);
-        let [little, most, much] = clients(&watches, start, held);
+        let [little, max, much] = clients(&watches, start, held);
         watches.sweep(start + 1000 * PROGRESS_TIMEOUT, MEMORY);
         watches.sweep(start + PROGRESS_TIMEOUT / 2, AWAITED);
-        assert!(!has_ended(&most));
+        assert!(!has_ended(&max));
         watches.sweep(start + PROGRESS_TIMEOUT, AWAITED);
-        assert!(has_ended(&most));
+        assert!(has_ended(&max));
         assert!(
             !has_ended(&little) && !has_ended(&much),
             "an eighth may stay"

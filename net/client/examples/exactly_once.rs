@@ -19,7 +19,7 @@ use millrace_client::{
 const QUIET: Duration = Duration::from_secs(5);
 
 /// Maximum number of records in a transaction.
-const MOST: usize = 1_000;
+const MAX_RECORDS: usize = 1_000;
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {
@@ -39,7 +39,7 @@ async fn main() -> Result<(), ClientError> {
     let options = TransactionalOptions::new("shouter-1");
     let mut producer = client.transactional_producer(options).await?;
 
-    while let Ok(records) = tokio::time::timeout(QUIET, member.next_batch(MOST)).await {
+    while let Ok(records) = tokio::time::timeout(QUIET, member.next_batch(MAX_RECORDS)).await {
         let records = records?;
         let mut transaction = producer.begin().await?;
         for read in &records {
@@ -57,8 +57,8 @@ async fn main() -> Result<(), ClientError> {
         match committed {
             Ok(()) => println!("{} records", records.len()),
             // The transaction had no effect, so read the same records again.
-            Err(TransactionError::Aborted(why)) => {
-                println!("once more: {why}");
+            Err(TransactionError::Aborted(reason)) => {
+                println!("once more: {reason}");
                 member.rewind();
             }
             // The producer was fenced or the cluster was unreachable; a restart is required.

@@ -188,7 +188,7 @@ impl Client {
                 code: ErrorCode::MessageTooLarge,
                 ..
             }) if wants_all => self.metadata_in_pages().await,
-            answer => answer,
+            response => response,
         }
     }
 
@@ -210,7 +210,7 @@ impl Client {
     async fn request_metadata(&self, request: &Request) -> Result<Metadata, ClientError> {
         match self.request(request).await? {
             Response::Metadata(metadata) => {
-                let reached = self.links.answered().addr();
+                let reached = self.links.last_responder().addr();
                 self.shared().learn(&metadata, reached).await;
                 Ok(metadata)
             }
@@ -326,7 +326,7 @@ impl Client {
         let serving = self.shared().directory().serving();
         let Some((_, addr)) = serving.into_iter().find(|(id, _)| *id == broker) else {
             let message = format!("broker {broker} is not available");
-            return Err(ClientError::refused(
+            return Err(ClientError::rejected(
                 ErrorCode::BrokerIdNotRegistered,
                 message,
             ));
@@ -464,8 +464,8 @@ impl Client {
 
     /// Returns the link to this broker's shard for a partition, even if the leader has changed.
     pub(crate) fn link_at(&self, broker: BrokerId, log: LogId) -> Arc<Link> {
-        let place = self.shared().directory().place_at(broker, log);
-        place.map_or_else(|| self.link(log), |place| self.links.at(place))
+        let address = self.shared().directory().address_at(broker, log);
+        address.map_or_else(|| self.link(log), |address| self.links.at(address))
     }
 
     /// Returns the link to an in-sync replica in this rack, if there is one and the leader is in
@@ -494,8 +494,11 @@ impl Client {
         let replicas: Vec<_> = replicas.copied().collect();
         // Spread partitions across the candidate replicas.
         let chosen = partition.checked_rem(replicas.len())?;
-        let place = self.shared().directory().place_at(replicas[chosen], log)?;
-        Some(self.links.at(place))
+        let address = self
+            .shared()
+            .directory()
+            .address_at(replicas[chosen], log)?;
+        Some(self.links.at(address))
     }
 
     /// Concatenates a listing of each serving broker, and starts over if one of them fails over.

@@ -24,7 +24,7 @@ pub(crate) async fn request(link: &Link, request: &Request) -> Result<Response, 
             Err(ClientError::Disconnected { .. }) if repeatable(request) && attempt < ATTEMPTS => {
                 attempt += 1;
             }
-            answered => return answered,
+            responded => return responded,
         }
     }
 }
@@ -36,11 +36,11 @@ pub(crate) async fn exchange(
     request: &Request,
 ) -> Result<Response, ClientError> {
     let after = remote.options.request_timeout;
-    let answered = remote
+    let responded = remote
         .runtime
         .timeout(after, converse(remote, connection, request))
         .await;
-    match answered.unwrap_or(Err(ClientError::TimedOut {
+    match responded.unwrap_or(Err(ClientError::TimedOut {
         what: "the request",
         after,
     }))? {
@@ -62,7 +62,7 @@ async fn converse(
     request: &Request,
 ) -> Result<Response, ClientError> {
     let bytes = millrace_wire::encode(StreamKind::Control, request).map_err(|error| {
-        ClientError::refused(millrace_model::ErrorCode::InvalidRequest, error.to_string())
+        ClientError::rejected(millrace_model::ErrorCode::InvalidRequest, error.to_string())
     })?;
     let (mut send, mut recv) = connection
         .open_bi()

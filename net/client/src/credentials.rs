@@ -42,16 +42,16 @@ impl Credentials {
     /// [`ClientError::Options`] if the file is accessible to other users, unreadable or malformed.
     pub fn from_file(file: impl AsRef<Path>) -> Result<Self, ClientError> {
         let file = file.as_ref();
-        let refuse = |why: String| options_error(format!("{}: {why}", file.display()));
-        let metadata = fs::metadata(file).map_err(|error| refuse(error.to_string()))?;
+        let reject = |reason: String| options_error(format!("{}: {reason}", file.display()));
+        let metadata = fs::metadata(file).map_err(|error| reject(error.to_string()))?;
         if metadata.permissions().mode() & OTHERS != 0 {
-            let why = "other users can read or write the file; restrict it with `chmod 600`";
-            return Err(refuse(why.to_owned()));
+            let reason = "other users can read or write the file; restrict it with `chmod 600`";
+            return Err(reject(reason.to_owned()));
         }
-        let line = fs::read(file).map_err(|error| refuse(error.to_string()))?;
+        let line = fs::read(file).map_err(|error| reject(error.to_string()))?;
         let parts = Secret::new(line).name_and_password();
         let (user, password) =
-            parts.ok_or_else(|| refuse("the file has no name:password line".to_owned()))?;
+            parts.ok_or_else(|| reject("the file has no name:password line".to_owned()))?;
         Ok(Self { user, password })
     }
 

@@ -99,11 +99,11 @@ impl Directory {
     /// Returns the shard that serves a partition, if known.
     pub(crate) fn place(&self, log: LogId) -> Option<ShardAddress> {
         let broker = self.leaders.get(&log)?.broker?;
-        self.place_at(broker, log)
+        self.address_at(broker, log)
     }
 
     /// Returns the shard that would serve a partition on this broker.
-    pub(crate) fn place_at(&self, broker: BrokerId, log: LogId) -> Option<ShardAddress> {
+    pub(crate) fn address_at(&self, broker: BrokerId, log: LogId) -> Option<ShardAddress> {
         let known = self.brokers.get(&broker)?;
         Some(ShardAddress {
             broker,

@@ -184,7 +184,7 @@ impl ClientError {
         matches!(self, Self::Broker { code, .. } if gone.contains(code))
     }
 
-    pub(crate) fn refused(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Refused {
             code,
             message: message.into(),

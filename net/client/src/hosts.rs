@@ -154,10 +154,10 @@ mod tests {
     use millrace_wire::BrokerInfo;
     use std::sync::LazyLock;
 
-    type Answer = io::Result<Vec<SocketAddr>>;
+    type LookupResult = io::Result<Vec<SocketAddr>>;
 
     /// A name server that answers each lookup only when the test sends the answer.
-    static ANSWERS: LazyLock<(flume::Sender<Answer>, flume::Receiver<Answer>)> =
+    static RESPONSES: LazyLock<(flume::Sender<LookupResult>, flume::Receiver<LookupResult>)> =
         LazyLock::new(flume::unbounded);
 
     fn address(text: &str) -> SocketAddr {
@@ -183,7 +183,7 @@ mod tests {
             topics: Vec::new(),
         };
         let hosts = Hosts {
-            lookup: |_| ANSWERS.1.recv().unwrap(),
+            lookup: |_| RESPONSES.1.recv().unwrap(),
             ..Hosts::default()
         };
         let runtime = Runtime::new(RuntimeKind::Tokio);
@@ -191,15 +191,15 @@ mod tests {
 
         // The answer comes from the executor's only thread.
         let both = vec![address("[fd00::2]:0"), address("10.0.0.2:0")];
-        let answer = async { ANSWERS.0.send(Ok(both)).unwrap() };
-        futures_lite::future::zip(hosts.refresh(&metadata, &runtime), answer).await;
+        let response = async { RESPONSES.0.send(Ok(both)).unwrap() };
+        futures_lite::future::zip(hosts.refresh(&metadata, &runtime), response).await;
         assert_eq!(known("10.0.0.1:1"), Some(address("10.0.0.2:7")));
         assert_eq!(known("[fd00::1]:1"), Some(address("[fd00::2]:7")));
 
         runtime.sleep(REFRESH_INTERVAL).await;
         hosts.refresh(&metadata, &runtime).await;
         assert!(hosts.names()["two"].is_running());
-        ANSWERS
+        RESPONSES
             .0
             .send(Err(io::Error::other("no such name")))
             .unwrap();
@@ -208,7 +208,7 @@ mod tests {
         }
         assert_eq!(known("10.0.0.1:1"), Some(address("10.0.0.2:7")));
 
-        ANSWERS.0.send(Ok(vec![address("10.0.0.3:0")])).unwrap();
+        RESPONSES.0.send(Ok(vec![address("10.0.0.3:0")])).unwrap();
         while known("10.0.0.1:1") != Some(address("10.0.0.3:7")) {
             hosts.refresh(&metadata, &runtime).await;
             runtime.sleep(REFRESH_WAIT).await;

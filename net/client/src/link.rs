@@ -107,8 +107,8 @@ impl Deref for Remote {
 pub async fn bare_connection(options: ConnectOptions) -> Result<quinn::Connection, ClientError> {
     let addr = options.broker;
     let link = Link::new(Arc::new(Shared::new(options, Vec::new())), addr);
-    let (endpoint, refusals) = link.new_endpoint()?;
-    link.shake_hands(&endpoint, &refusals).await
+    let (endpoint, rejections) = link.new_endpoint()?;
+    link.handshake(&endpoint, &rejections).await
 }
 
 /// A connection to a specific shard, or to whichever shard accepts it.
@@ -154,11 +154,11 @@ impl Link {
     }
 
     /// Creates a link to this shard.
-    pub(crate) fn to(shared: Arc<Shared>, place: ShardAddress) -> Self {
+    pub(crate) fn to(shared: Arc<Shared>, address: ShardAddress) -> Self {
         Self {
-            broker: OnceLock::from(place.broker),
-            shard: OnceLock::from(place.shard),
-            ..Self::new(shared, place.addr)
+            broker: OnceLock::from(address.broker),
+            shard: OnceLock::from(address.shard),
+            ..Self::new(shared, address.addr)
         }
     }
 
@@ -230,8 +230,8 @@ impl Link {
     }
 
     async fn connect(&self) -> Result<(quinn::Connection, Watch), ClientError> {
-        let (endpoint, refusals) = self.new_endpoint()?;
-        let connection = self.shake_hands(&endpoint, &refusals).await?;
+        let (endpoint, rejections) = self.new_endpoint()?;
+        let connection = self.handshake(&endpoint, &rejections).await?;
         if let Some(credentials) = &self.remote.options.credentials {
             login::log_in(&self.remote, &connection, credentials).await?;
         }
@@ -239,37 +239,39 @@ impl Link {
             self.introduce(&connection, client_id).await?;
         }
         self.greet(&connection).await?;
-        let watch = self.watch(&connection, endpoint, &refusals)?;
+        let watch = self.watch(&connection, endpoint, &rejections)?;
         Ok((connection, watch))
     }
 
     /// Opens a new connection and completes the handshake.
-    async fn shake_hands(
+    async fn handshake(
         &self,
         endpoint: &quinn::Endpoint,
-        refusals: &UnreachableSender,
+        rejections: &UnreachableSender,
     ) -> Result<quinn::Connection, ClientError> {
         let (options, broker) = (&self.remote.options, self.addr());
         let hosts = self.remote.hosts(broker);
         let check = CertificateCheck::new(&options.trust, broker, hosts)?;
         let failed = |reason: String| ClientError::Connect { broker, reason };
         let name = broker.ip().to_string();
-        let mut refused = refusals.later();
+        let mut rejected = rejections.later();
         let connecting = endpoint
             .connect_with(self.client_config(&check), broker, &name)
             .map_err(|error| failed(error.to_string()))?;
-        let answered = self
+        let responded = self
             .remote
             .runtime
             .timeout(
                 options.connect_timeout,
-                race(connecting, refused.notified()),
+                race(connecting, rejected.notified()),
             )
             .await;
-        let connection = match answered {
+        let connection = match responded {
             Some(Either::Left(Ok(connection))) => connection,
             Some(Either::Left(Err(error))) => {
-                return Err(check.refusal().unwrap_or_else(|| failed(error.to_string())));
+                return Err(check
+                    .rejection()
+                    .unwrap_or_else(|| failed(error.to_string())));
             }
             Some(Either::Right(())) => {
                 return Err(failed("nothing is listening on this port".to_owned()));
@@ -311,8 +313,8 @@ impl Link {
         };
         match control::exchange(&self.remote, connection, &request).await? {
             Response::Metadata(metadata) => {
-                let landed = metadata.connected_shard;
-                let wanted = self.shard.get_or_init(|| landed);
+                let reached = metadata.connected_shard;
+                let wanted = self.shard.get_or_init(|| reached);
                 let broker = metadata.broker;
                 if *self.broker.get_or_init(|| broker) != broker {
                     let reason = format!("a different broker ({broker}) responded at this address");
@@ -320,7 +322,7 @@ impl Link {
                     return Err(ClientError::Connect { broker, reason });
                 }
                 self.remote.learn(&metadata, self.addr()).await;
-                tracing::debug!(%broker, %wanted, %landed, "connected");
+                tracing::debug!(%broker, %wanted, landed = %reached, "connected");
                 Ok(())
             }
             other => Err(control::unexpected(other)),
@@ -339,10 +341,10 @@ impl Link {
         if endpoints.is_closed {
             return Err(failed("the client is closed".to_owned()));
         }
-        let (endpoint, refusals) = transport::endpoint(broker, &self.remote.runtime)
+        let (endpoint, rejections) = transport::endpoint(broker, &self.remote.runtime)
             .map_err(|error| failed(format!("cannot open a UDP socket: {error}")))?;
         endpoints.last = Some(endpoint.clone());
-        Ok((endpoint, refusals))
+        Ok((endpoint, rejections))
     }
 
     fn endpoints(&self) -> MutexGuard<'_, Endpoints> {
@@ -356,7 +358,7 @@ impl Link {
         &self,
         connection: &quinn::Connection,
         endpoint: quinn::Endpoint,
-        refusals: &UnreachableSender,
+        rejections: &UnreachableSender,
     ) -> Result<Watch, ClientError> {
         let remote = &self.remote;
         let hosts = remote.hosts(self.addr());
@@ -366,8 +368,8 @@ impl Link {
             config: self.client_config(&check),
             broker: self.addr(),
         };
-        let (connection, refused) = (connection.clone(), refusals.later());
-        Ok(Watch::begin(&remote.runtime, connection, refused, probe))
+        let (connection, rejected) = (connection.clone(), rejections.later());
+        Ok(Watch::begin(&remote.runtime, connection, rejected, probe))
     }
 
     fn client_config(&self, check: &Arc<CertificateCheck>) -> quinn::ClientConfig {
@@ -379,9 +381,9 @@ impl Link {
             self.addr(),
             self.remote.directory().has_others(),
         ));
-        let place = self.broker().zip(self.shard());
+        let address = self.broker().zip(self.shard());
         let shards = |broker| self.remote.directory().shards(broker);
-        let aim = place.map(|(broker, shard)| (shard, shards(broker)));
+        let aim = address.map(|(broker, shard)| (shard, shards(broker)));
         config.initial_dst_cid_provider(Arc::new(move || match aim {
             Some((shard, shards)) => transport::steered_id(shard.0, shards.get()),
             None => transport::random_id(),

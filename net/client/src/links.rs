@@ -34,7 +34,7 @@ struct State {
     any: Arc<Link>,
     /// Fallback links to other brokers, not tied to a shard.
     others: Vec<Arc<Link>>,
-    by_place: HashMap<ShardAddress, Arc<Link>>,
+    by_address: HashMap<ShardAddress, Arc<Link>>,
 }
 
 impl Drop for Links {
@@ -54,7 +54,7 @@ impl Links {
         let state = State {
             any,
             others: Vec::new(),
-            by_place: HashMap::new(),
+            by_address: HashMap::new(),
         };
         Ok(Self {
             shared,
@@ -69,7 +69,7 @@ impl Links {
     /// Returns all links created so far.
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         let state = self.state();
-        let links = state.by_place.values().chain(&state.others);
+        let links = state.by_address.values().chain(&state.others);
         links.chain([&state.any]).cloned().collect()
     }
 
@@ -77,30 +77,33 @@ impl Links {
     /// the link to the matching shard of the current broker, which will report the leader.
     pub(crate) fn of(&self, log: LogId) -> Arc<Link> {
         let mut state = self.state();
-        let place = {
+        let address = {
             let directory = self.shared.directory();
-            let home = || directory.place_at(state.any.broker()?, log);
+            let home = || directory.address_at(state.any.broker()?, log);
             directory.place(log).or_else(home)
         };
-        match place {
-            Some(place) => self.link_to(&mut state, place),
+        match address {
+            Some(address) => self.link_to(&mut state, address),
             None => Arc::clone(&state.any),
         }
     }
 
     /// Returns the link to a broker's shard.
-    pub(crate) fn at(&self, place: ShardAddress) -> Arc<Link> {
-        self.link_to(&mut self.state(), place)
+    pub(crate) fn at(&self, address: ShardAddress) -> Arc<Link> {
+        self.link_to(&mut self.state(), address)
     }
 
-    fn link_to(&self, state: &mut State, place: ShardAddress) -> Arc<Link> {
-        let State { any, by_place, .. } = state;
-        let link = by_place.entry(place).or_insert_with(|| {
+    fn link_to(&self, state: &mut State, address: ShardAddress) -> Arc<Link> {
+        let State {
+            any, by_address, ..
+        } = state;
+        let link = by_address.entry(address).or_insert_with(|| {
             // Reuse the general link if it is connected to this shard.
-            let landed = any.broker() == Some(place.broker) && any.shard() == Some(place.shard);
-            match landed && any.addr() == place.addr {
+            let reached =
+                any.broker() == Some(address.broker) && any.shard() == Some(address.shard);
+            match reached && any.addr() == address.addr {
                 true => Arc::clone(any),
-                false => Arc::new(Link::to(Arc::clone(&self.shared), place)),
+                false => Arc::new(Link::to(Arc::clone(&self.shared), address)),
             }
         });
         Arc::clone(link)
@@ -110,11 +113,11 @@ impl Links {
     /// broker if the first is slow, and to each broker in turn if connections break.
     pub(crate) async fn request(&self, request: &Request) -> Result<Response, ClientError> {
         let candidates = self.candidates();
-        let answered = match control::repeatable(request) {
+        let responded = match control::repeatable(request) {
             true => hedged(&self.shared, &candidates, request).await,
             false => in_turn(&candidates, request).await,
         };
-        let (link, response) = match answered {
+        let (link, response) = match responded {
             Ok((link, response)) => (Arc::clone(link), response),
             // The request was not sent. The bootstrap names may now resolve to other addresses.
             Err(error @ ClientError::Connect { .. }) => {
@@ -138,7 +141,7 @@ impl Links {
     }
 
     /// Returns the link that responded last.
-    pub(crate) fn answered(&self) -> Arc<Link> {
+    pub(crate) fn last_responder(&self) -> Arc<Link> {
         Arc::clone(&self.state().any)
     }
 
@@ -209,7 +212,7 @@ fn more_actionable(before: ClientError, now: ClientError) -> ClientError {
     }
 }
 
-type Answered<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
+type LastResponder<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
 
 /// Returns whether another broker may succeed, because this one is unreachable or cut off from its
 /// cluster.
@@ -224,7 +227,7 @@ fn may_be_better_elsewhere(error: &ClientError) -> bool {
 }
 
 /// Tries the candidates in order, moving on only if the request was not sent.
-async fn in_turn<'a>(candidates: &'a [Arc<Link>], request: &Request) -> Answered<'a> {
+async fn in_turn<'a>(candidates: &'a [Arc<Link>], request: &Request) -> LastResponder<'a> {
     let mut last = ClientError::Closed;
     for link in candidates {
         match link.connection().await {
@@ -240,7 +243,7 @@ fn hedged<'a>(
     shared: &'a Shared,
     candidates: &'a [Arc<Link>],
     request: &'a Request,
-) -> Pin<Box<dyn Future<Output = Answered<'a>> + Send + 'a>> {
+) -> Pin<Box<dyn Future<Output = LastResponder<'a>> + Send + 'a>> {
     Box::pin(async move {
         let Some((link, others)) = candidates.split_first() else {
             return Err(ClientError::Closed);
@@ -257,7 +260,7 @@ fn hedged<'a>(
             Either::Left(Err(error)) if may_be_better_elsewhere(&error) => {
                 hedged(shared, others, request).await
             }
-            Either::Left(answered) => answered,
+            Either::Left(responded) => responded,
             Either::Right(()) => either(first, hedged(shared, others, request)).await,
         }
     })
@@ -266,9 +269,9 @@ fn hedged<'a>(
 /// Returns the first result that is not a reason to try another broker, or the last error if both
 /// are.
 async fn either<'a>(
-    first: impl Future<Output = Answered<'a>>,
-    second: impl Future<Output = Answered<'a>>,
-) -> Answered<'a> {
+    first: impl Future<Output = LastResponder<'a>>,
+    second: impl Future<Output = LastResponder<'a>>,
+) -> LastResponder<'a> {
     let (mut first, mut second) = (pin!(first), pin!(second));
     let mut has_ended = [false; 2];
     poll_fn(|cx| {
@@ -287,7 +290,7 @@ async fn either<'a>(
                         return Poll::Ready(Err(error));
                     }
                 }
-                Poll::Ready(answered) => return Poll::Ready(answered),
+                Poll::Ready(responded) => return Poll::Ready(responded),
                 Poll::Pending => {}
             }
         }

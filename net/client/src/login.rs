@@ -55,7 +55,7 @@ pub(crate) async fn log_in(
     let server_first = match send_login(remote, connection, format!("{LOGIN_HEADER}{first}")).await
     {
         Ok(server_first) => server_first,
-        Err(ClientError::Broker { code, message }) if needs_none(code) => {
+        Err(ClientError::Broker { code, message }) if needs_no_login(code) => {
             tracing::debug!(message, "the broker does not require authentication");
             return Ok(());
         }
@@ -78,12 +78,12 @@ pub(crate) async fn log_in(
     let pairs = signature.iter().zip(keys.client.expose());
     let proof: Vec<u8> = pairs.map(|(one, other)| one ^ other).collect();
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let answer = send_login(remote, connection, last)
+    let response = send_login(remote, connection, last)
         .await
         .map_err(|error| with_hint(error, credentials))?;
     let expected = functions.hmac(keys.server.expose(), messages.as_bytes());
     let expected = format!("v={}", BASE64_STANDARD.encode(expected));
-    match answer.message == expected.as_bytes() {
+    match response.message == expected.as_bytes() {
         true => Ok(()),
         false => Err(ClientError::Protocol(format!(
             "the SCRAM server signature is invalid for user {}",
@@ -105,7 +105,7 @@ fn with_hint(mut error: ClientError, credentials: &Credentials) -> ClientError {
 
 /// Returns whether an error means that no login is required. `INVALID_REQUEST` comes from brokers
 /// that do not support the request.
-fn needs_none(code: ErrorCode) -> bool {
+fn needs_no_login(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::IllegalSaslState | ErrorCode::InvalidRequest
@@ -119,7 +119,7 @@ async fn send_login(
 ) -> Result<LoginAnswer, ClientError> {
     let request = Request::Login(Box::new(LoginMessage(message.into_bytes())));
     match control::exchange(remote, connection, &request).await? {
-        Response::Login(answer) => Ok(*answer),
+        Response::Login(response) => Ok(*response),
         other => Err(control::unexpected(other)),
     }
 }

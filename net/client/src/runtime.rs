@@ -60,7 +60,7 @@ impl Runtime {
 
 /// The polling interval of [`wait_at_end`].
 #[cfg(feature = "tokio")]
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Blocks the thread until `holds` returns true or `time` has passed, so that tasks can finish
 /// before the program exits.
@@ -76,7 +76,7 @@ pub(crate) fn wait_at_end(time: Duration, holds: impl Fn() -> bool) {
         && !std::thread::panicking();
     let until = Instant::now() + time;
     while may_end && !holds() && Instant::now() < until {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -211,7 +211,7 @@ pub(crate) async fn open_produce(
             open(link, StreamKind::ProduceInTransaction, &message).await?
         }
     };
-    let (send, recv, rest, answer) = opened;
+    let (send, recv, rest, response) = opened;
     let remote = Arc::clone(link.remote());
     let sender = FrameSender {
         remote: Arc::clone(&remote),
@@ -224,7 +224,7 @@ pub(crate) async fn open_produce(
             recv,
             reader: AckReader::new(rest),
         },
-        answer,
+        response,
     ))
 }
 
@@ -264,7 +264,7 @@ async fn open_frames(
 ) -> Result<(FrameReceiver, ConsumeOpened), ClientError> {
     let connection = link.connection().await?;
     let opened = open_on(link, &connection, kind, &message).await?;
-    let (send, recv, rest, answer) = opened;
+    let (send, recv, rest, response) = opened;
     let seed = message.log.checksum_seed();
     let reader = FrameReader::new(seed, MAX_FRAME_LEN, rest);
     let remote = Arc::clone(link.remote());
@@ -276,7 +276,7 @@ async fn open_frames(
             _send: send,
             connection,
         },
-        answer,
+        response,
     ))
 }
 
@@ -320,7 +320,7 @@ async fn converse<M: Message, A: Message>(
         .await
         .map_err(|error| remote.disconnected(error))?;
     let bytes = millrace_wire::encode(kind, message)
-        .map_err(|error| ClientError::refused(ErrorCode::InvalidRequest, error.to_string()))?;
+        .map_err(|error| ClientError::rejected(ErrorCode::InvalidRequest, error.to_string()))?;
     send.write_chunk(bytes)
         .await
         .map_err(|error| write_error(remote, &error))?;
@@ -329,12 +329,12 @@ async fn converse<M: Message, A: Message>(
         let found = reader.preface()?.map(|preface| preface.kind);
         if found == Some(StreamKind::Control) {
             if let Some(response) = reader.message::<Response>()? {
-                return Err(refusal(response));
+                return Err(rejection(response));
             }
         } else {
             expect_kind(&mut reader, kind)?;
-            if let Some(answer) = reader.message()? {
-                return Ok((send, recv, reader.into_rest(), answer));
+            if let Some(reply) = reader.message()? {
+                return Ok((send, recv, reader.into_rest(), reply));
             }
         }
         match read(remote, &mut recv, |chunk| reader.push(chunk)).await? {
@@ -344,7 +344,7 @@ async fn converse<M: Message, A: Message>(
     }
 }
 
-fn refusal(response: Response) -> ClientError {
+fn rejection(response: Response) -> ClientError {
     match response {
         Response::Error(error) => error.into(),
         other => crate::control::unexpected(other),

@@ -71,7 +71,7 @@ impl Expected {
                     .map_err(file_error)?;
                 let known = certificates.iter().map(certificate_fingerprint).collect();
                 let mut authorities = RootCertStore::empty();
-                for certificate in certificates.into_iter().filter(is_authority) {
+                for certificate in certificates.into_iter().filter(is_ca) {
                     let added = authorities.add(certificate);
                     added.map_err(|error| file_error(error.to_string()))?;
                 }
@@ -119,7 +119,7 @@ fn has_key(content: &[u8]) -> bool {
 
 /// Returns whether a certificate is a CA. Other certificates must not act as issuers, because
 /// trusting one broker's certificate should trust only that broker.
-fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+fn is_ca(certificate: &CertificateDer<'_>) -> bool {
     let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else {
         return false;
     };
@@ -206,7 +206,7 @@ impl CertificateCheck {
     }
 
     /// Returns the error if the handshake failed because of the certificate.
-    pub(crate) fn refusal(&self) -> Option<ClientError> {
+    pub(crate) fn rejection(&self) -> Option<ClientError> {
         let seen = self.seen()?;
         let (found, broker) = (seen.fingerprint, self.broker);
         let reason = seen.verdict.err()?;

@@ -28,7 +28,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SILENCE_ROUND_TRIPS: u32 = 8;
 
 /// Interval between checks.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for the probe connection.
 const PROBE_TIME: Duration = Duration::from_secs(2);
@@ -51,7 +51,7 @@ impl Watch {
     pub(crate) fn begin(
         runtime: &Runtime,
         connection: Connection,
-        mut refused: UnreachableReceiver,
+        mut rejected: UnreachableReceiver,
         probe: Probe,
     ) -> Self {
         let (watched, over) = oneshot::channel::<()>();
@@ -59,14 +59,14 @@ impl Watch {
         runtime.spawn(async move {
             let ended = race(over, connection.closed());
             let gone = async {
-                match race(refused.notified(), silence(&timers, &connection, &probe)).await {
+                match race(rejected.notified(), silence(&timers, &connection, &probe)).await {
                     Either::Left(()) => "nothing is listening on the broker's port",
                     Either::Right(()) => "the broker is not responding",
                 }
             };
-            if let Either::Right(why) = race(ended, gone).await {
-                tracing::debug!(broker = %probe.broker, why, "closing a dead connection");
-                connection.close(VarInt::from_u32(0), why.as_bytes());
+            if let Either::Right(reason) = race(ended, gone).await {
+                tracing::debug!(broker = %probe.broker, why = reason, "closing a dead connection");
+                connection.close(VarInt::from_u32(0), reason.as_bytes());
             }
         });
         Self { _watched: watched }
@@ -77,7 +77,7 @@ impl Watch {
 async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
     let mut detector = SilenceDetector::default();
     loop {
-        runtime.sleep(LOOK).await;
+        runtime.sleep(CHECK_INTERVAL).await;
         let stats = connection.stats();
         let limit = SILENCE.max(stats.path.rtt * SILENCE_ROUND_TRIPS);
         if !detector.is_silent(runtime.now(), TrafficCounters::of(&stats), limit) {
@@ -96,7 +96,7 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
         let revived = async {
             let before = stats.udp_rx.datagrams;
             while connection.stats().udp_rx.datagrams == before {
-                runtime.sleep(LOOK / 4).await;
+                runtime.sleep(CHECK_INTERVAL / 4).await;
             }
         };
         match race(trying, revived).await {
@@ -175,14 +175,14 @@ mod tests {
     fn run_checks(all: &[(u64, u64)]) -> Vec<bool> {
         let mut detector = SilenceDetector::default();
         let start = Instant::now();
-        let look = |(second, (received, sent)): (u64, &(u64, u64))| {
+        let check = |(second, (received, sent)): (u64, &(u64, u64))| {
             let counters = TrafficCounters {
                 received: *received,
                 sent: *sent,
             };
             detector.is_silent(start + Duration::from_secs(second), counters, SILENCE)
         };
-        (0..).zip(all).map(look).collect()
+        (0..).zip(all).map(check).collect()
     }
 
     #[test]

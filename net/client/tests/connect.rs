@@ -120,9 +120,9 @@ async fn another_version_of_the_protocol_is_reported() {
         kind: StreamKind::Control,
         message_len: 0,
     };
-    let mut answer = preface.to_bytes();
-    answer[4] = 9;
-    broker.state().garbage = Some(answer.to_vec());
+    let mut response = preface.to_bytes();
+    response[4] = 9;
+    broker.state().garbage = Some(response.to_vec());
     let error = Client::connect(broker.options()).await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion, "{error}");
 }
@@ -139,15 +139,15 @@ async fn garbage_is_an_error() {
         message_len: 8,
     }
     .to_bytes();
-    let answers = [
+    let responses = [
         Vec::new(),
         noise,
         request.to_vec(),
         request[..20].to_vec(),
         produce.to_vec(),
     ];
-    for answer in answers {
-        broker.state().garbage = Some(answer);
+    for response in responses {
+        broker.state().garbage = Some(response);
         client.metrics().await.unwrap_err();
         client
             .producer(ProducerOptions::new(TOPIC))
@@ -195,12 +195,12 @@ async fn the_client_reconnects_to_a_restarted_broker() {
 }
 
 /// A CA for test certificates.
-struct Authority {
+struct CertificateAuthority {
     pem: String,
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     fn new() -> Self {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::default();
@@ -226,8 +226,8 @@ impl Authority {
 async fn a_certificate_authority_verifies_brokers_and_hosts() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ca.pem");
-    let authority = Authority::new();
-    std::fs::write(&file, &authority.pem).unwrap();
+    let ca = CertificateAuthority::new();
+    std::fs::write(&file, &ca.pem).unwrap();
     let trust = Trust::File(file.clone());
     let peer = "broker-7.c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1.millrace";
     for (name, expired, reason) in [
@@ -236,7 +236,7 @@ async fn a_certificate_authority_verifies_brokers_and_hosts() {
         ("elsewhere.example.com", false, Some("but is not valid for")),
         (peer, true, Some("expired")),
     ] {
-        let broker = authority.broker(name, expired);
+        let broker = ca.broker(name, expired);
         let connected = Client::connect(trusting(&broker, trust.clone())).await;
         match (connected, reason) {
             (Ok(_), None) => {}
@@ -245,11 +245,11 @@ async fn a_certificate_authority_verifies_brokers_and_hosts() {
         }
     }
     // The host is verified against the name that the client connected to.
-    let broker = authority.broker("localhost", false);
+    let broker = ca.broker("localhost", false);
     let options = trusting(&broker, trust.clone());
     let named = format!("localhost:{}", broker.address.port());
     Client::connect_to(&named, options).await.unwrap();
-    let foreign = Authority::new().broker(peer, false);
+    let foreign = CertificateAuthority::new().broker(peer, false);
     let error = Client::connect(trusting(&foreign, trust))
         .await
         .unwrap_err();
@@ -258,11 +258,11 @@ async fn a_certificate_authority_verifies_brokers_and_hosts() {
         "{error}"
     );
     // A broker's key cannot sign other certificates.
-    let broker = authority.broker(peer, false);
+    let broker = ca.broker(peer, false);
     std::fs::write(&file, &broker.pem).unwrap();
-    let other = authority.broker(peer, false);
-    let refused = Client::connect(trusting(&other, Trust::File(file))).await;
-    assert!(refused.is_err());
+    let other = ca.broker(peer, false);
+    let rejected = Client::connect(trusting(&other, Trust::File(file))).await;
+    assert!(rejected.is_err());
 }
 
 #[tokio::test]

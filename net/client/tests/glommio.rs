@@ -23,7 +23,7 @@ fn records_round_trip() {
     };
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .preempt_timer(millrace_net::PREEMPTION_TIMER)
-        .spawn(move || there_and_back(options))
+        .spawn(move || round_trip(options))
         .unwrap();
     executor.join().unwrap();
     assert_eq!(broker.values(0).len() + broker.values(1).len(), 500);
@@ -31,7 +31,7 @@ fn records_round_trip() {
     assert_eq!(committed.values().sum::<u64>(), 500);
 }
 
-async fn there_and_back(options: ConnectOptions) {
+async fn round_trip(options: ConnectOptions) {
     let client = Client::connect(options).await.unwrap();
     let producer = client.producer(ProducerOptions::new(TOPIC)).await.unwrap();
     let mut deliveries = Vec::new();

@@ -340,12 +340,12 @@ async fn an_unavailable_coordinator_is_retried() {
 #[tokio::test]
 async fn a_join_that_is_rejected_is_an_error_at_once() {
     let broker = FakeBroker::start(1);
-    let refusals = [
+    let rejections = [
         ErrorCode::InvalidRegularExpression,
         ErrorCode::UnreleasedInstanceId,
         ErrorCode::GroupMaxSizeReached,
     ];
-    for code in refusals {
+    for code in rejections {
         broker.state().group.heartbeat_errors.push_back(code);
         let client = broker.client().await;
         let error = client.group_consumer(options()).await.unwrap_err();

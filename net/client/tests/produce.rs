@@ -111,8 +111,8 @@ async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
 #[tokio::test]
 async fn a_retriable_error_preserves_order_and_sequences() {
     let broker = FakeBroker::start(1);
-    let refusal = Fault::Refuse(ErrorCode::KafkaStorageError);
-    broker.state().faults.extend([Fault::None, refusal]);
+    let rejection = Fault::Reject(ErrorCode::KafkaStorageError);
+    broker.state().faults.extend([Fault::None, rejection]);
     let values = values(200);
     let results = send_all(&broker, options(), &values).await;
     assert_eq!(broker.values(0), values);
@@ -136,7 +136,7 @@ async fn a_permanent_error_fails_only_its_batch() {
     broker
         .state()
         .faults
-        .extend([Fault::None, Fault::Refuse(ErrorCode::InvalidRecord)]);
+        .extend([Fault::None, Fault::Reject(ErrorCode::InvalidRecord)]);
     let values = values(200);
     let results = send_all(&broker, options(), &values).await;
     let failed: Vec<_> = results.iter().filter(|result| result.is_err()).collect();
@@ -263,7 +263,7 @@ async fn retriable_errors_are_reported_during_retries() {
     let client = broker.client().await;
     let producer = client.producer(options()).await.unwrap();
     let mut retried_errors = producer.troubles();
-    let full = Fault::Refuse(ErrorCode::KafkaStorageError);
+    let full = Fault::Reject(ErrorCode::KafkaStorageError);
     broker.state().faults = [full, full].into();
     let delivery = producer.send(record("value")).await.unwrap();
     let error = retried_errors.next().await;
@@ -281,7 +281,7 @@ async fn retriable_errors_are_reported_during_retries() {
 #[tokio::test]
 async fn a_repeatedly_corrupted_batch_fails_with_the_cause() {
     let broker = FakeBroker::start(1);
-    for fault in [Fault::Refuse as fn(ErrorCode) -> Fault, Fault::Reset] {
+    for fault in [Fault::Reject as fn(ErrorCode) -> Fault, Fault::Reset] {
         let client = broker.client().await;
         let producer = client.producer(options()).await.unwrap();
         broker.state().faults = [fault(ErrorCode::CorruptMessage); 4].into();

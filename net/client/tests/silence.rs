@@ -26,19 +26,19 @@ const NEVER: Duration = Duration::from_secs(600);
 /// A proxy between client and broker.
 struct Network {
     address: SocketAddr,
-    way: Arc<Way>,
+    way: Arc<DatagramFilter>,
     tasks: JoinSet<()>,
 }
 
 /// The filter for datagrams. Clients are numbered as they appear, and those from a given number on
 /// pass.
 #[derive(Default)]
-struct Way {
+struct DatagramFilter {
     open_from: AtomicUsize,
     clients: AtomicUsize,
 }
 
-impl Way {
+impl DatagramFilter {
     fn is_open_to(&self, client: usize) -> bool {
         client >= self.open_from.load(Ordering::SeqCst)
     }
@@ -47,7 +47,7 @@ impl Way {
 impl Network {
     async fn before(broker: SocketAddr) -> Self {
         let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-        let way = Arc::<Way>::default();
+        let way = Arc::<DatagramFilter>::default();
         let mut tasks = JoinSet::new();
         let address = front.local_addr().unwrap();
         tasks.spawn(there(front, broker, Arc::clone(&way)));
@@ -76,9 +76,9 @@ impl Network {
     }
 }
 
-async fn there(front: Arc<UdpSocket>, broker: SocketAddr, way: Arc<Way>) {
+async fn there(front: Arc<UdpSocket>, broker: SocketAddr, way: Arc<DatagramFilter>) {
     let mut backs: HashMap<SocketAddr, (usize, Arc<UdpSocket>)> = HashMap::new();
-    let mut answers = JoinSet::new();
+    let mut responses = JoinSet::new();
     let mut datagram = vec![0; 1 << 16];
     while let Ok((len, client)) = front.recv_from(&mut datagram).await {
         if let Entry::Vacant(place) = backs.entry(client) {
@@ -86,7 +86,7 @@ async fn there(front: Arc<UdpSocket>, broker: SocketAddr, way: Arc<Way>) {
             let back = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
             back.connect(broker).await.unwrap();
             let (from, to) = (Arc::clone(&back), Arc::clone(&front));
-            answers.spawn(back_again(from, to, (number, client), Arc::clone(&way)));
+            responses.spawn(back_again(from, to, (number, client), Arc::clone(&way)));
             place.insert((number, back));
         }
         let (number, back) = &backs[&client];
@@ -100,7 +100,7 @@ async fn back_again(
     back: Arc<UdpSocket>,
     front: Arc<UdpSocket>,
     (number, client): (usize, SocketAddr),
-    way: Arc<Way>,
+    way: Arc<DatagramFilter>,
 ) {
     let mut datagram = vec![0; 1 << 16];
     while let Ok(len) = back.recv(&mut datagram).await {

@@ -65,16 +65,16 @@ pub fn sampled(data: &[u8]) {
 pub fn consumer_protocol(data: &[u8]) {
     let blob = Bytes::copy_from_slice(data);
     if let Ok((version, subscription)) = ConsumerProtocolSubscription::decode(blob.clone())
-        && let Ok(again) = subscription.encode(version)
+        && let Ok(round_tripped) = subscription.encode(version)
     {
-        let again = ConsumerProtocolSubscription::decode(again);
-        assert_eq!(again, Ok((version, subscription)));
+        let round_tripped = ConsumerProtocolSubscription::decode(round_tripped);
+        assert_eq!(round_tripped, Ok((version, subscription)));
     }
     if let Ok((version, assignment)) = ConsumerProtocolAssignment::decode(blob)
-        && let Ok(again) = assignment.encode(version)
+        && let Ok(round_tripped) = assignment.encode(version)
     {
-        let again = ConsumerProtocolAssignment::decode(again);
-        assert_eq!(again, Ok((version, assignment)));
+        let round_tripped = ConsumerProtocolAssignment::decode(round_tripped);
+        assert_eq!(round_tripped, Ok((version, assignment)));
     }
 }
 
@@ -102,14 +102,17 @@ fn resend_request(header: &RequestHeader, request: &Request) {
         encode_request_contiguous(header, request).expect("the message is valid in its version");
     let pieces = encode_request(header, request).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
-    let (header_again, again) =
+    let (header_again, round_tripped) =
         decode_request(without_len(frame)).expect("an encoded message can be decoded");
     assert_eq!(header_again, *header);
-    assert!(is_same(&again, request), "{again:?} after {request:?}");
+    assert!(
+        is_same(&round_tripped, request),
+        "{round_tripped:?} after {request:?}"
+    );
     // Comparing the bytes also covers fields that `Debug` hides.
-    let sent_again =
-        encode_request(&header_again, &again).expect("the message was encoded successfully before");
-    assert_eq!(sent_again.concat(), pieces.concat(), "{request:?}");
+    let resent = encode_request(&header_again, &round_tripped)
+        .expect("the message was encoded successfully before");
+    assert_eq!(resent.concat(), pieces.concat(), "{request:?}");
 }
 
 fn resend_response(version: i16, id: i32, response: &Response) {
@@ -118,13 +121,16 @@ fn resend_response(version: i16, id: i32, response: &Response) {
     let pieces =
         encode_response(version, id, response).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
-    let again = decode_response(response.api(), version, without_len(frame));
-    let (id_again, again) = again.expect("an encoded message can be decoded");
+    let round_tripped = decode_response(response.api(), version, without_len(frame));
+    let (id_again, round_tripped) = round_tripped.expect("an encoded message can be decoded");
     assert_eq!(id_again, id);
-    assert!(is_same(&again, response), "{again:?} after {response:?}");
-    let sent_again =
-        encode_response(version, id, &again).expect("the message was encoded successfully before");
-    assert_eq!(sent_again.concat(), pieces.concat(), "{response:?}");
+    assert!(
+        is_same(&round_tripped, response),
+        "{round_tripped:?} after {response:?}"
+    );
+    let resent = encode_response(version, id, &round_tripped)
+        .expect("the message was encoded successfully before");
+    assert_eq!(resent.concat(), pieces.concat(), "{response:?}");
 }
 
 /// Returns whether two messages are equal. Falls back to `Debug` because a quota may be NaN, which

@@ -271,9 +271,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Checks that a tagged value that started at `began` was `declared_len` bytes long.
-    pub(crate) fn tag_ends(&self, began: usize, declared_len: usize) -> Result<(), DecodeError> {
-        let found = self.at - began;
+    /// Checks that a tagged value that started at `started_at` was `declared_len` bytes long.
+    pub(crate) fn tag_ends(
+        &self,
+        started_at: usize,
+        declared_len: usize,
+    ) -> Result<(), DecodeError> {
+        let found = self.at - started_at;
         if found != declared_len {
             return Err(self.fault(Fault::TaggedFieldLength {
                 declared_len,

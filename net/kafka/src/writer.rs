@@ -149,15 +149,15 @@ impl Writer {
         value: impl FnOnce(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
         self.put_uvarint(tag);
-        let began = self.buffer.len();
+        let started_at = self.buffer.len();
         let max_copied_len = std::mem::replace(&mut self.max_copied_len, usize::MAX);
         value(self)?;
         self.max_copied_len = max_copied_len;
-        let len = self.buffer.len() - began;
+        let len = self.buffer.len() - started_at;
         let (prefix, prefix_len) =
             uvarint(u32::try_from(len).map_err(|_| EncodeError::TooLong(len))?);
         self.buffer
-            .splice(began..began, prefix[..prefix_len].iter().copied());
+            .splice(started_at..started_at, prefix[..prefix_len].iter().copied());
         Ok(())
     }
 

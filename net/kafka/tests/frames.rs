@@ -247,7 +247,7 @@ fn credentials_are_not_printed() {
     let login = SaslAuthenticateRequest {
         auth_bytes: secret(),
     };
-    let answer = SaslAuthenticateResponse {
+    let response = SaslAuthenticateResponse {
         auth_bytes: secret(),
         ..SaslAuthenticateResponse::default()
     };
@@ -257,7 +257,7 @@ fn credentials_are_not_printed() {
     };
     for text in [
         format!("{login:?}"),
-        format!("{answer:?}"),
+        format!("{response:?}"),
         format!("{change:#?}"),
     ] {
         let bytes = format!("{:?}", &b"pass"[..]);

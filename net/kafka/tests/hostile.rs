@@ -215,8 +215,8 @@ fn tagged_fields_are_bounded_and_unknown_ones_are_skipped() {
         Fault::Truncated { needed: 9, left: 1 }
     );
     // The maximum number of tagged fields.
-    let most = [vec![0x90, 0x4e], [5, 0].repeat(10_000)].concat();
-    assert_eq!(decode_request(tagged(&most)).unwrap(), plain);
+    let max = [vec![0x90, 0x4e], [5, 0].repeat(10_000)].concat();
+    assert_eq!(decode_request(tagged(&max)).unwrap(), plain);
 }
 
 #[test]

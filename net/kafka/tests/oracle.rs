@@ -111,15 +111,20 @@ fn requests() {
             plain(&with_our_fields(&format!("{their:?}"))),
             "{api:?} {version}"
         );
-        let mut again = BytesMut::new();
-        their_header.encode(&mut again, header_version).unwrap();
-        their.encode(&mut again, version).unwrap();
+        let mut round_tripped = BytesMut::new();
+        their_header
+            .encode(&mut round_tripped, header_version)
+            .unwrap();
+        their.encode(&mut round_tripped, version).unwrap();
         assert_eq!(
-            again,
+            round_tripped,
             frame[FRAME_LEN_LEN..],
             "{request:?} of version {version}"
         );
-        assert_eq!(decode_request(again.freeze()).unwrap(), (header, request));
+        assert_eq!(
+            decode_request(round_tripped.freeze()).unwrap(),
+            (header, request)
+        );
     });
 }
 
@@ -144,15 +149,17 @@ fn responses() {
             plain(&with_our_fields(&format!("{their:?}"))),
             "{api:?} {version}"
         );
-        let mut again = BytesMut::new();
-        their_header.encode(&mut again, header_version).unwrap();
-        their.encode(&mut again, version).unwrap();
+        let mut round_tripped = BytesMut::new();
+        their_header
+            .encode(&mut round_tripped, header_version)
+            .unwrap();
+        their.encode(&mut round_tripped, version).unwrap();
         assert_eq!(
-            again,
+            round_tripped,
             frame[FRAME_LEN_LEN..],
             "{response:?} of version {version}"
         );
-        let decoded = decode_response(api, version, again.freeze());
+        let decoded = decode_response(api, version, round_tripped.freeze());
         assert_eq!(decoded, Ok((0x0102_0304, response)));
     });
 }
@@ -204,18 +211,18 @@ fn consumer_protocol_encoding_matches() {
         let (decoded_version, ours) = ConsumerProtocolSubscription::decode(blob.clone()).unwrap();
         assert_eq!(decoded_version, version);
         assert_eq!(plain(&format!("{ours:?}")), plain(&format!("{their:?}")));
-        let mut again = BytesMut::from(&version.to_be_bytes()[..]);
-        their.encode(&mut again, version).unwrap();
-        assert_eq!(again, blob);
+        let mut round_tripped = BytesMut::from(&version.to_be_bytes()[..]);
+        their.encode(&mut round_tripped, version).unwrap();
+        assert_eq!(round_tripped, blob);
 
         let blob = assignment.encode(version).unwrap();
         let their = their::ConsumerProtocolAssignment::decode(&mut blob.slice(2..), version);
         let their = their.unwrap();
         let (_, ours) = ConsumerProtocolAssignment::decode(blob.clone()).unwrap();
         assert_eq!(plain(&format!("{ours:?}")), plain(&format!("{their:?}")));
-        let mut again = BytesMut::from(&version.to_be_bytes()[..]);
-        their.encode(&mut again, version).unwrap();
-        assert_eq!(again, blob);
+        let mut round_tripped = BytesMut::from(&version.to_be_bytes()[..]);
+        their.encode(&mut round_tripped, version).unwrap();
+        assert_eq!(round_tripped, blob);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
 
-use millrace_testkit::certificates::{Authority, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Until};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use super::*;
 
 /// Long enough for a loaded machine.
-const PATIENT: Duration = Duration::from_secs(30);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn client(timeout: Duration, variables: &[(&'static str, String)]) -> HttpClient {
     let variables = variables.to_vec();
@@ -24,14 +24,14 @@ fn client(timeout: Duration, variables: &[(&'static str, String)]) -> HttpClient
     }
 }
 
-fn trusting(authority: &Authority) -> HttpClient {
+fn trusting(authority: &CertificateAuthority) -> HttpClient {
     let file = authority.file().display().to_string();
-    client(PATIENT, &[("SSL_CERT_FILE", file)])
+    client(LONG_TIMEOUT, &[("SSL_CERT_FILE", file)])
 }
 
 /// Starts a server and returns its URL. `respond` gets the whole request as text.
 fn serve(
-    authority: Option<&Authority>,
+    authority: Option<&CertificateAuthority>,
     respond: impl Fn(&str, &mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> String {
     let tls = authority.map(|authority| {
@@ -92,14 +92,14 @@ fn reply(out: &mut dyn Write, status: u16, header: &str, body: &str) -> io::Resu
     )
 }
 
-fn redirecting(authority: Option<&Authority>, status: u16, to: &str) -> String {
+fn redirecting(authority: Option<&CertificateAuthority>, status: u16, to: &str) -> String {
     let header = format!("location: {to}\r\n");
     serve(authority, move |_, out| reply(out, status, &header, ""))
 }
 
 #[test]
 fn a_redirect_may_lead_to_https_but_not_back() {
-    let authority = Authority::new("ours");
+    let authority = CertificateAuthority::new("ours");
     let secure = serve(Some(&authority), |_, out| reply(out, 200, "", "keys"));
     let client = trusting(&authority);
     for status in [301, 302, 303, 307, 308] {
@@ -118,7 +118,7 @@ fn a_redirect_may_lead_to_https_but_not_back() {
 
 #[test]
 fn loops_bad_locations_and_error_statuses_are_errors() {
-    let error = |url: String| client(PATIENT, &[]).get(&url, 4).unwrap_err();
+    let error = |url: String| client(LONG_TIMEOUT, &[]).get(&url, 4).unwrap_err();
     assert!(matches!(
         error(redirecting(None, 302, "/again")),
         RequestError::RedirectLoop(_)
@@ -143,7 +143,7 @@ fn loops_bad_locations_and_error_statuses_are_errors() {
 
 #[test]
 fn an_upload_is_repeated_after_a_redirect_and_credentials_stay_on_the_host() {
-    let authority = Authority::new("ours");
+    let authority = CertificateAuthority::new("ours");
     let (sender, requests) = flume::unbounded();
     let secure = serve(Some(&authority), move |request, out| {
         sender.send(request.to_owned()).unwrap();
@@ -200,13 +200,16 @@ fn slow_and_endless_responses_end() {
         );
     }
     let flood = endless(head, "0123456789", Duration::ZERO);
-    let error = client(PATIENT, &[]).get(&flood, 1_000).unwrap_err();
+    let error = client(LONG_TIMEOUT, &[]).get(&flood, 1_000).unwrap_err();
     assert!(matches!(error, RequestError::TooLong(1_000)), "{error}");
 }
 
 #[test]
 fn errors_of_trust_name_the_remedy_and_a_corrected_file_is_picked_up() {
-    let (authority, other) = (Authority::new("ours"), Authority::new("other"));
+    let (authority, other) = (
+        CertificateAuthority::new("ours"),
+        CertificateAuthority::new("other"),
+    );
     let url = serve(Some(&authority), |_, out| reply(out, 200, "", "keys"));
     let client = trusting(&other);
     let error = client.get(&url, 4).unwrap_err();
@@ -234,7 +237,7 @@ fn a_proxy_gets_the_request_and_is_reported_in_errors() {
         reply(out, 403, "", "")
     });
     let with_password = proxy.replace("://", "://user:secret@");
-    let client = client(PATIENT, &[("HTTP_PROXY", with_password)]);
+    let client = client(LONG_TIMEOUT, &[("HTTP_PROXY", with_password)]);
     let error = client
         .get("http://issuer.invalid/keys", 4)
         .unwrap_err()

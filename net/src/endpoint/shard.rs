@@ -58,7 +58,7 @@ pub struct EndpointCounters {
     /// Connections established and accepted.
     pub accepted: Cell<u64>,
     /// Connections established and then closed because the shard was at its limit.
-    pub turned_away: Cell<u64>,
+    pub rejected: Cell<u64>,
     /// Attempts ignored because too many handshakes were in progress.
     pub postponed: Cell<u64>,
     /// Attempts that required address validation.
@@ -277,7 +277,7 @@ impl Shared {
     }
 
     /// Completes a handshake, then queues the connection or rejects it.
-    async fn shake_hands(&self, incoming: Incoming, near: Arc<ServerConfig>, verdict: Verdict) {
+    async fn handshake(&self, incoming: Incoming, near: Arc<ServerConfig>, verdict: Verdict) {
         let timeout = async {
             sleep(self.limits.get().handshake_timeout).await;
             Err(ConnectionError::TimedOut)
@@ -290,8 +290,8 @@ impl Shared {
         let established = async { accepted?.await };
         match established.or(timeout).await {
             Ok(connection) if verdict == Verdict::TurnAway => {
-                add(&self.counters.turned_away, 1);
-                self.turn_away(&connection);
+                add(&self.counters.rejected, 1);
+                self.reject(&connection);
             }
             Ok(connection) => {
                 add(&self.counters.accepted, 1);
@@ -316,7 +316,7 @@ impl Shared {
         }
     }
 
-    fn turn_away(&self, connection: &quinn::Connection) {
+    fn reject(&self, connection: &quinn::Connection) {
         let code = millrace_wire::reset_code(ErrorCode::ThrottlingQuotaExceeded);
         let limit = self.limits.get().connections;
         let reason = format!("this shard has reached its limit of {limit} connections");
@@ -361,7 +361,7 @@ async fn finish_handshake(
     near: Arc<ServerConfig>,
     verdict: Verdict,
 ) {
-    shared.shake_hands(incoming, near, verdict).await;
+    shared.handshake(incoming, near, verdict).await;
     let handshakes = &shared.counters.handshakes;
     handshakes.set(handshakes.get() - 1);
 }

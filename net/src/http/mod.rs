@@ -61,7 +61,7 @@ pub struct HttpLimits {
     pub body_timeout: Duration,
     /// Builds the response for a request under these prefixes that is rejected before it reaches
     /// the handler.
-    pub refusal: fn(StatusCode, String) -> Reply,
+    pub rejection: fn(StatusCode, String) -> Reply,
     /// Timeout for the TLS handshake, and for the request head.
     pub head_timeout: Duration,
     /// A connection is closed when nothing could be read (between requests) or written for so
@@ -82,7 +82,7 @@ impl Default for HttpLimits {
             changing: &[],
             body_bytes: 64 << 10,
             body_timeout: Duration::from_secs(10),
-            refusal: |status, message| Reply::text(status, message + "\n"),
+            rejection: |status, message| Reply::text(status, message + "\n"),
             head_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(60),
             lifetime: Duration::from_secs(600),
@@ -305,13 +305,13 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             return Reply::text(StatusCode::SERVICE_UNAVAILABLE, "too many connections\n")
                 .into_response();
         }
-        if let Some(refusal) = self.not_taken(&request) {
-            return refusal.into_response();
+        if let Some(rejection) = self.not_taken(&request) {
+            return rejection.into_response();
         }
         let (mut head, body) = request.into_parts();
         let body = match self.body(&head.method, body).await {
             Ok(body) => body,
-            Err(refusal) => return refusal.into_response(),
+            Err(rejection) => return rejection.into_response(),
         };
         let authorization = head.headers.remove(AUTHORIZATION);
         // Keep the session cookie out of logs.
@@ -343,19 +343,19 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             true if changes => None,
             true => {
                 let allowed = "GET, HEAD, POST, PATCH, DELETE";
-                let refusal =
-                    self.refuse(StatusCode::METHOD_NOT_ALLOWED, format!("only {allowed}"));
-                Some(refusal.with("allow", allowed))
+                let rejection =
+                    self.reject(StatusCode::METHOD_NOT_ALLOWED, format!("only {allowed}"));
+                Some(rejection.with("allow", allowed))
             }
             false => {
-                let refusal = Reply::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n");
-                Some(refusal.with("allow", "GET, HEAD"))
+                let rejection = Reply::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n");
+                Some(rejection.with("allow", "GET, HEAD"))
             }
         }
     }
 
-    fn refuse(&self, status: StatusCode, message: impl Into<String>) -> Reply {
-        (self.limits.refusal)(status, message.into())
+    fn reject(&self, status: StatusCode, message: impl Into<String>) -> Reply {
+        (self.limits.rejection)(status, message.into())
     }
 
     /// Reads the request body. The body of a `GET` or `HEAD` is not read.
@@ -366,7 +366,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         let limit = self.limits.body_bytes;
         let too_long = || {
             let message = format!("the body may have at most {limit} bytes");
-            self.refuse(StatusCode::PAYLOAD_TOO_LARGE, message)
+            self.reject(StatusCode::PAYLOAD_TOO_LARGE, message)
         };
         if body.size_hint().lower() > limit as u64 {
             return Err(too_long());
@@ -379,10 +379,10 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         match collected.or(too_late).await {
             Some(Ok(collected)) => Ok(collected.to_bytes()),
             Some(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
-            Some(Err(_)) => Err(self.refuse(StatusCode::BAD_REQUEST, "the body is truncated")),
+            Some(Err(_)) => Err(self.reject(StatusCode::BAD_REQUEST, "the body is truncated")),
             None => {
                 let message = "the body did not arrive in time";
-                Err(self.refuse(StatusCode::REQUEST_TIMEOUT, message))
+                Err(self.reject(StatusCode::REQUEST_TIMEOUT, message))
             }
         }
     }

@@ -52,7 +52,7 @@ impl HyperStream {
     ) -> io::Result<Self> {
         let mut socket = Socket::new(stream, timeout)?;
         let tls = match identity {
-            Some(identity) if socket.begins_tls().await? => {
+            Some(identity) if socket.starts_with_tls().await? => {
                 let (config, _) = identity.for_connection();
                 let mut tls = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
                 poll_fn(|cx| socket.poll_handshake(cx, &mut tls)).await?;
@@ -89,7 +89,7 @@ impl Socket {
     }
 
     /// Waits for the client's first byte, without consuming it.
-    async fn begins_tls(&mut self) -> io::Result<bool> {
+    async fn starts_with_tls(&mut self) -> io::Result<bool> {
         let mut first = [0];
         poll_fn(|cx| self.poll_in(cx, |stream| stream.peek(&mut first))).await?;
         Ok(first == [TLS_HANDSHAKE])

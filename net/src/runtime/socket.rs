@@ -289,7 +289,7 @@ impl Inner {
         let is_listener = self.peer_addresses == PeerAddresses::Plain;
         let mut time_slice = self.time_slice.borrow_mut();
         if !(1..MIN_RECEIVED_PER_TURN).contains(&self.received.get())
-            && time_slice.poll_go_on(cx).is_pending()
+            && time_slice.poll_proceed(cx).is_pending()
         {
             if is_listener {
                 arrivals::next_turn();
@@ -325,7 +325,7 @@ impl Inner {
             };
             match received {
                 Ok(count) => {
-                    self.came(millrace_runtime::now());
+                    self.arrived(millrace_runtime::now());
                     self.has_moved(metas[..count].iter().map(|meta| meta.len).sum());
                     self.count_received(&metas[..count]);
                     if count < batch {
@@ -359,7 +359,7 @@ impl Inner {
 
     /// Waits for the next datagram. Spins if one is expected soon and little data was exchanged.
     fn readable(&self) -> Waiting {
-        if Spinner::is_worth_it(self.moved.take()) {
+        if Spinner::is_small_transfer(self.moved.take()) {
             let usual = self.wait_estimate.next().unwrap_or_default();
             self.spinner.expect_within(usual.max(self.spinner.spin()));
         }
@@ -376,9 +376,9 @@ impl Inner {
     }
 
     /// Updates the wait estimate when datagrams arrive.
-    fn came(&self, now: Instant) {
+    fn arrived(&self, now: Instant) {
         let before = self.last_active.replace(now);
-        self.wait_estimate.took(now.duration_since(before));
+        self.wait_estimate.record_wait(now.duration_since(before));
     }
 
     fn take_forwarded(

@@ -30,7 +30,7 @@ impl Spinner {
 
     /// Returns whether a transfer of `len` bytes is small enough to spin for the next one.
     #[must_use]
-    pub fn is_worth_it(len: usize) -> bool {
+    pub fn is_small_transfer(len: usize) -> bool {
         len <= BULK
     }
 

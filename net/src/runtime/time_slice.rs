@@ -30,7 +30,7 @@ impl TimeSlice {
     }
 
     /// Returns `Ready` while the slice lasts. Once it has expired, yields to all other tasks first.
-    pub fn poll_go_on(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_proceed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.round.is_none() {
             if !millrace_runtime::is_over(
                 *self.started_at.get_or_insert_with(millrace_runtime::now),
@@ -48,9 +48,9 @@ impl TimeSlice {
         Poll::Ready(())
     }
 
-    /// The async version of [`TimeSlice::poll_go_on`].
-    pub async fn go_on(&mut self) {
-        poll_fn(|cx| self.poll_go_on(cx)).await;
+    /// The async version of [`TimeSlice::poll_proceed`].
+    pub async fn proceed(&mut self) {
+        poll_fn(|cx| self.poll_proceed(cx)).await;
     }
 
     /// Awaits a future, and ends the slice if it is not immediately ready.

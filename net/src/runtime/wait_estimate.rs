@@ -18,7 +18,7 @@ const WEIGHT: u32 = 8;
 /// The moving average of the waits for one kind of event.
 #[derive(Debug)]
 pub struct WaitEstimate {
-    most: Duration,
+    max: Duration,
     usual: Cell<Duration>,
 }
 
@@ -27,14 +27,14 @@ impl WaitEstimate {
     #[must_use]
     pub fn new(spin: Duration) -> Self {
         Self {
-            most: spin * SPINS,
+            max: spin * SPINS,
             usual: Cell::new(spin),
         }
     }
 
     /// Records a wait of `time`, capped at the maximum.
-    pub fn took(&self, time: Duration) {
-        let usual = self.usual.get() * (WEIGHT - 1) + time.min(self.most);
+    pub fn record_wait(&self, time: Duration) {
+        let usual = self.usual.get() * (WEIGHT - 1) + time.min(self.max);
         self.usual.set(usual / WEIGHT);
     }
 
@@ -42,7 +42,7 @@ impl WaitEstimate {
     /// Returns `None` if that exceeds the maximum.
     #[must_use]
     pub fn next(&self) -> Option<Duration> {
-        Some(self.usual.get() * 3 / 2).filter(|time| *time <= self.most)
+        Some(self.usual.get() * 3 / 2).filter(|time| *time <= self.max)
     }
 }
 
@@ -57,7 +57,7 @@ mod tests {
         let wait_estimate = WaitEstimate::new(100 * MICRO);
         waits
             .into_iter()
-            .for_each(|micros| wait_estimate.took(micros * MICRO));
+            .for_each(|micros| wait_estimate.record_wait(micros * MICRO));
         wait_estimate.next()
     }
 
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn the_estimate_is_zero_without_spinning() {
         let wait_estimate = WaitEstimate::new(Duration::ZERO);
-        wait_estimate.took(100 * MICRO);
+        wait_estimate.record_wait(100 * MICRO);
         assert_eq!(wait_estimate.next(), Some(Duration::ZERO));
     }
 }

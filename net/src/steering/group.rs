@@ -61,7 +61,7 @@ pub enum Steering {
     /// Forwarding only, because the options disable kernel steering.
     Off,
     /// Forwarding only, because the kernel rejected the BPF program.
-    Refused(io::Error),
+    Rejected(io::Error),
     /// No steering is needed for a single shard.
     OneShard,
 }
@@ -79,7 +79,7 @@ pub struct Buffers {
 ///
 /// # Errors
 /// The port is in use, even by another `SO_REUSEPORT` group, or a socket call fails. If the kernel
-/// refuses steering or larger buffers, the result reports that instead of failing.
+/// rejects steering or larger buffers, the result reports that instead of failing.
 pub fn bind_group(
     addr: SocketAddr,
     shards: ShardCount,
@@ -170,7 +170,7 @@ fn steer(first: &UdpSocket, shards: ShardCount, options: &SocketOptions) -> Stee
     } else if !options.kernel_steering {
         Steering::Off
     } else {
-        bpf::attach(first, shards).map_or_else(Steering::Refused, |()| Steering::Kernel)
+        bpf::attach(first, shards).map_or_else(Steering::Rejected, |()| Steering::Kernel)
     }
 }
 

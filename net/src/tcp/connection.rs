@@ -79,7 +79,7 @@ impl TcpAcceptor {
         };
         let mut time_slice = TimeSlice::default();
         loop {
-            time_slice.go_on().await;
+            time_slice.proceed().await;
             match listener.accept() {
                 // Skip a connection that was reset before it was accepted, for example by a port
                 // scanner.
@@ -138,7 +138,7 @@ pub struct TcpConnection {
     /// Whether the client's last message was large.
     is_bulk: Cell<bool>,
     /// The number of bytes that makes the socket readable (`SO_RCVLOWAT`).
-    least: Cell<usize>,
+    min: Cell<usize>,
 }
 
 impl TcpConnection {
@@ -159,7 +159,7 @@ impl TcpConnection {
             received: Cell::new(0),
             sent: Cell::new(0),
             is_bulk: Cell::new(false),
-            least: Cell::new(1),
+            min: Cell::new(1),
         })
     }
 
@@ -241,7 +241,7 @@ impl TcpConnection {
     /// connection is alive.
     #[must_use]
     pub fn traffic(&self) -> u64 {
-        let unread = match self.least.get() {
+        let unread = match self.min.get() {
             1 => 0,
             _ => self.socket.unread(),
         };
@@ -259,9 +259,9 @@ impl TcpConnection {
     /// Makes room for 1 MiB of unread bytes, unless the buffers were limited. Unlike `SO_RCVBUF`, a
     /// high read threshold is not capped by `net.core.rmem_max` and keeps automatic tuning on.
     pub fn grow_receive_buffer(&self) {
-        let least = self.least.get();
+        let min = self.min.get();
         self.read_by(1 << 20);
-        self.read_by(least);
+        self.read_by(min);
     }
 
     /// Returns the bytes received so far.
@@ -318,8 +318,8 @@ impl TcpConnection {
 
     /// Records that a message of `len` bytes was read. After a short message the executor spins,
     /// because more is likely to follow soon.
-    pub fn note_read(&self, len: usize) {
-        self.is_bulk.set(!Spinner::is_worth_it(len));
+    pub fn record_read(&self, len: usize) {
+        self.is_bulk.set(!Spinner::is_small_transfer(len));
         self.was_active(len);
     }
 
@@ -359,10 +359,10 @@ impl TcpConnection {
         }
     }
 
-    fn read_by(&self, least: usize) {
-        // If the system refuses, the previous threshold stays in effect.
-        if self.least.get() != least && self.socket.set_least(least).is_ok() {
-            self.least.set(least);
+    fn read_by(&self, min: usize) {
+        // If the system call fails, the previous threshold stays in effect.
+        if self.min.get() != min && self.socket.set_min_readable(min).is_ok() {
+            self.min.set(min);
         }
     }
 
@@ -403,7 +403,7 @@ impl TcpConnection {
                 }
                 self.socket.writable().await;
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         Ok(())
     }
@@ -417,7 +417,7 @@ impl TcpConnection {
     }
 
     fn was_active(&self, len: usize) {
-        if !self.is_bulk.get() && Spinner::is_worth_it(len) {
+        if !self.is_bulk.get() && Spinner::is_small_transfer(len) {
             self.spinner.active();
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{VecDeque, vec_deque};
 use std::io::IoSlice;
 
 /// Maximum chunks per system call. The kernel's limit is 1,024.
-const SLICES_A_WRITE: usize = 64;
+const SLICES_PER_WRITE: usize = 64;
 
 /// Unwritten bytes, in order, as chunks held by reference.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Rope {
     }
 
     /// Fills `slices` with the next chunks and returns their number.
-    pub(super) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_A_WRITE]) -> usize {
+    pub(super) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_PER_WRITE]) -> usize {
         let filled = slices.iter_mut().zip(&self.chunks);
         filled
             .map(|(slice, chunk)| *slice = IoSlice::new(chunk))
@@ -103,7 +103,7 @@ impl RopeCursor<'_> {
     }
 }
 
-pub(super) const NO_SLICES: [&[u8]; SLICES_A_WRITE] = [&[]; SLICES_A_WRITE];
+pub(super) const NO_SLICES: [&[u8]; SLICES_PER_WRITE] = [&[]; SLICES_PER_WRITE];
 
 #[cfg(test)]
 mod tests {

@@ -74,7 +74,7 @@ impl TcpSocket {
     /// If called outside a runtime.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         #[cfg(feature = "simulated")]
-        if millrace_runtime::simulated::is_here() {
+        if millrace_runtime::simulated::is_in_simulation() {
             return super::simulated::connect(address).await.map(Self::from);
         }
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
@@ -214,7 +214,7 @@ impl TcpSocket {
 
     /// Sets `SO_RCVLOWAT`. With fewer than `len` bytes, the socket becomes readable only at end of
     /// stream, on an error or under memory pressure.
-    pub(super) fn set_least(&self, len: usize) -> io::Result<()> {
+    pub(super) fn set_min_readable(&self, len: usize) -> io::Result<()> {
         match &self.carrier {
             Carrier::System(stream) => {
                 let len = libc::c_int::try_from(len).unwrap_or(libc::c_int::MAX);

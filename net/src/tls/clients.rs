@@ -73,7 +73,7 @@ impl ClientVerifier {
             let certificate = Certificate::parse(der).map_err(malformed(path))?;
             end = end.max(Some(validity(der).map_err(malformed(path))?.not_after));
             subjects.push(certificate.subject().to_vec());
-            if certificate.is_authority() {
+            if certificate.is_ca() {
                 let anchor = webpki::anchor_from_trusted_cert(der).map_err(|error| {
                     TlsError::content(path, format!("a CA in it cannot be used: {error}"))
                 })?;
@@ -154,7 +154,7 @@ impl ClientVerifier {
         let is_listed = client.issuer() != client.subject()
             && self.non_issuers.iter().any(|it| it == client.issuer());
         match error {
-            webpki::Error::UnknownIssuer if is_listed => refusal(
+            webpki::Error::UnknownIssuer if is_listed => rejection(
                 "the issuer is in the trust store but is not a CA; it needs CA:TRUE and keyCertSign",
             ),
             error => chain_error(error),
@@ -178,14 +178,14 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if intermediates.len() >= MAX_CHAIN_LEN {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "the chain has more than {MAX_CHAIN_LEN} certificates"
             )));
         }
         let certificate = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
         let key = KeyType::of(certificate.public_key());
         if !key.is_verifiable() {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "the certificate is for {key}; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
             )));
         }
@@ -196,7 +196,7 @@ impl ClientCertVerifier for ClientVerifier {
                 .map_err(|error| self.explain(error, &certificate))?,
         }
         if !certificate.allows_client_authentication() {
-            return Err(refusal(
+            return Err(rejection(
                 "the certificate's key usage does not allow client authentication; it needs digitalSignature and clientAuth",
             ));
         }
@@ -267,7 +267,7 @@ impl SignatureVerificationAlgorithm for OverOriginal<'_> {
 /// Checks the key usage of the intermediate CAs, which webpki ignores.
 fn check_issuers(path: &VerifiedPath<'_>) -> Result<(), webpki::Error> {
     let mut issuers = path.intermediate_certificates();
-    match issuers.all(|it| Certificate::parse(&it.der()).is_ok_and(|it| it.is_authority())) {
+    match issuers.all(|it| Certificate::parse(&it.der()).is_ok_and(|it| it.is_ca())) {
         true => Ok(()),
         false => Err(webpki::Error::EndEntityUsedAsCa),
     }
@@ -304,26 +304,26 @@ fn chain_error(error: webpki::Error) -> Error {
         }
         Webpki::InvalidSignatureForPublicKey => CertificateError::BadSignature.into(),
         Webpki::EndEntityUsedAsCa => {
-            refusal("an issuer in the chain is not a CA; it needs CA:TRUE and keyCertSign")
+            rejection("an issuer in the chain is not a CA; it needs CA:TRUE and keyCertSign")
         }
-        Webpki::UnsupportedSignatureAlgorithmContext(_) => refusal(
+        Webpki::UnsupportedSignatureAlgorithmContext(_) => rejection(
             "the chain has a signature with SHA-1, MD5 or another unsupported algorithm; sign the certificate again with `openssl x509 -req -sha256`",
         ),
-        other => refusal(format!("the chain is invalid: {other}")),
+        other => rejection(format!("the chain is invalid: {other}")),
     }
 }
 
-fn refusal(reason: impl Into<String>) -> Error {
-    CertificateError::Other(OtherError(Arc::new(Refusal(reason.into())))).into()
+fn rejection(reason: impl Into<String>) -> Error {
+    CertificateError::Other(OtherError(Arc::new(CertificateRejection(reason.into())))).into()
 }
 
-/// The reason why a client certificate is refused.
+/// The reason why a client certificate is rejected.
 #[derive(thiserror::Error)]
 #[error("{0}")]
-struct Refusal(String);
+struct CertificateRejection(String);
 
 /// rustls displays this error in its debug format.
-impl fmt::Debug for Refusal {
+impl fmt::Debug for CertificateRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

@@ -122,7 +122,7 @@ impl Credentials {
 
     /// Returns the reason if peers and native clients cannot verify a handshake with these
     /// credentials.
-    pub(super) fn quic_obstacle(&self) -> Option<&'static str> {
+    pub(super) fn quic_blocker(&self) -> Option<&'static str> {
         let p521 = [SignatureScheme::ECDSA_NISTP521_SHA512];
         if self.key.key.choose_scheme(&p521).is_some() {
             return Some("has a P-521 key");
@@ -227,8 +227,10 @@ fn parse(
         (StoreError::Password, _) => {
             format!("the password ({setting}) is wrong, or the store is damaged")
         }
-        (StoreError::Malformed(why), Format::Pem) => format!("not PEM: {why}"),
-        (StoreError::Malformed(why), _) => format!("the store is truncated or damaged: {why}"),
+        (StoreError::Malformed(reason), Format::Pem) => format!("not PEM: {reason}"),
+        (StoreError::Malformed(reason), _) => {
+            format!("the store is truncated or damaged: {reason}")
+        }
         (StoreError::Unsupported(what), Format::Pkcs12) => format!(
             "{what} is not supported; convert the store with `openssl pkcs12 -legacy -in STORE \
              -out store.pem` and use that file"
@@ -275,8 +277,8 @@ fn open(
         StoreError::Password => {
             "the password of the private key (ssl.key.password) is wrong or missing".to_owned()
         }
-        StoreError::Malformed(why) => {
-            format!("the private key is encrypted, and its encoding is damaged: {why}")
+        StoreError::Malformed(reason) => {
+            format!("the private key is encrypted, and its encoding is damaged: {reason}")
         }
         StoreError::Unsupported(what) => format!(
             "the private key is encrypted with {what}, which is not supported; convert it with \

@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use super::credentials::Credentials;
 use super::{Password, SERVER_NAME, TlsError};
 
-const AUTHORITY_LABEL: &str = "millrace derived authority 1";
+const CA_LABEL: &str = "millrace derived authority 1";
 const SALT_LABEL: &str = "millrace derived password 1";
 const TOKEN_LABEL: &str = "millrace derived token 1";
 
@@ -59,18 +59,18 @@ impl DerivedCertificates {
         let token = password.map(|_| hmac::sign(secret, TOKEN_LABEL.as_bytes()));
         let mut params = parameters("Millrace derived CA", &[])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        let authority = CertifiedIssuer::self_signed(params, key(secret, AUTHORITY_LABEL)?)?;
+        let ca = CertifiedIssuer::self_signed(params, key(secret, CA_LABEL)?)?;
 
         let peer_key = key(secret, &format!("millrace derived peer {broker}"))?;
         let params = parameters("Millrace broker", &[&name.to_string()])?;
-        let for_peers = params.signed_by(&peer_key, &authority)?;
+        let for_peers = params.signed_by(&peer_key, &ca)?;
 
         // Any caller may see this key, so it must not depend on the password.
         let server_key = key(&of_id, &format!("millrace derived server {broker}"))?;
         let names = [SERVER_NAME, "localhost", "127.0.0.1", "::1"];
         let for_clients = parameters("Millrace broker", &names)?.self_signed(&server_key)?;
         Ok(Self {
-            authority: authority.der().clone(),
+            authority: ca.der().clone(),
             for_peers: credentials(&for_peers, &peer_key)?,
             for_clients: credentials(&for_clients, &server_key)?,
             token: token.map(|token| token.as_ref().to_vec()),
@@ -129,14 +129,14 @@ mod tests {
     /// A change would split a cluster during a rolling upgrade.
     #[test]
     fn the_name_and_key_of_the_ca_are_fixed() {
-        let authority = derived(None).authority;
-        let authority = Certificate::parse(&authority).unwrap();
+        let ca = derived(None).authority;
+        let ca = Certificate::parse(&ca).unwrap();
         assert_eq!(
-            hex(authority.subject()),
+            hex(ca.subject()),
             "301e311c301a06035504030c134d696c6c726163652064657269766564204341"
         );
         assert_eq!(
-            hex(authority.public_key()),
+            hex(ca.public_key()),
             "302a300506032b6570032100f160e9ca256d0959ff7d825278a561b872d4637fe4f509d93150be80f4640bf3"
         );
     }

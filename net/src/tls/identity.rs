@@ -72,7 +72,7 @@ impl ServerIdentity {
         };
         let configured = Credentials::load(key)?;
         let mut credential = Credential::new(configured, WebPkiClientVerifier::no_client_auth());
-        if let Some(reason) = credential.over_tcp.quic_obstacle() {
+        if let Some(reason) = credential.over_tcp.quic_blocker() {
             let (certificate, key) = generated::in_data_dir(data_dir)?;
             credential.over_quic = Credentials::load(&KeySource::pem_files(&certificate, &key))?;
             tracing::warn!(

@@ -133,7 +133,7 @@ pub enum TlsError {
         "{path} would be refused by the other brokers, which trust {authority}: {source}; create a new certificate with `millctl certs`",
         path = path.display(), authority = authority.display()
     )]
-    Refused {
+    Rejected {
         /// The certificate's file.
         path: PathBuf,
         /// The file of the CA that the brokers trust.

@@ -23,7 +23,7 @@ use super::{ClientAuth, Fingerprint, ServerIdentity, TlsError, TlsOptions};
 pub struct TcpIdentity {
     config: Arc<ServerConfig>,
     shown: ServerIdentity,
-    authority_end: Option<i64>,
+    ca_expiry: Option<i64>,
 }
 
 /// The expiry of a listener's certificates, in Unix seconds.
@@ -59,7 +59,7 @@ impl TcpIdentity {
             None => own.clone(),
         };
         let clients = client_verifier(options)?;
-        let authority_end = clients.as_ref().map(|clients| clients.end);
+        let ca_expiry = clients.as_ref().map(|clients| clients.end);
         let current = shown.current();
         let suites = Suites::select(options, Some(&current.over_tcp))?;
         if !suites.omitted.is_empty() {
@@ -93,7 +93,7 @@ impl TcpIdentity {
         Ok(Self {
             config: Arc::new(config),
             shown,
-            authority_end,
+            ca_expiry,
         })
     }
 
@@ -109,7 +109,7 @@ impl TcpIdentity {
     pub fn ends(&self) -> Ends {
         Ends {
             certificate: self.shown.end(),
-            authority: self.authority_end,
+            authority: self.ca_expiry,
         }
     }
 

@@ -68,24 +68,20 @@ impl PeerIdentity {
     ///
     /// # Errors
     /// As for [`PeerIdentity::from_files`].
-    pub fn from_source(
-        key: &KeySource,
-        authority: &Path,
-        name: PeerName,
-    ) -> Result<Self, TlsError> {
+    pub fn from_source(key: &KeySource, ca: &Path, name: PeerName) -> Result<Self, TlsError> {
         let credentials = Credentials::load(key)?;
-        let (servers, clients) = verifiers(read_chain(authority)?, authority)?;
+        let (servers, clients) = verifiers(read_chain(ca)?, ca)?;
         check_name(&credentials, name)?;
-        if let Some(reason) = credentials.quic_obstacle() {
+        if let Some(reason) = credentials.quic_blocker() {
             let what = format!(
                 "it {reason}, which brokers do not accept from each other; create a certificate with `millctl certs`"
             );
             return Err(TlsError::content(&credentials.path, what));
         }
         check_trusted(&credentials, name, &servers, &*clients).map_err(|source| {
-            TlsError::Refused {
+            TlsError::Rejected {
                 path: credentials.path.clone(),
-                authority: authority.to_owned(),
+                authority: ca.to_owned(),
                 source: Box::new(source),
             }
         })?;
@@ -227,7 +223,7 @@ pub enum PeerFault {
     #[error(
         "it refuses our certificate ({0}): it trusts a different CA (tls.ca.file), or the certificate has expired"
     )]
-    Refused(u8),
+    Rejected(u8),
     /// Another TLS failure, with its alert.
     #[error("the handshake failed (TLS alert {0})")]
     Handshake(u8),
@@ -239,7 +235,7 @@ impl PeerFault {
     pub fn of(error: &ConnectionError) -> Option<Self> {
         match error {
             ConnectionError::TransportError(error) => alert(error.code).map(Self::ours),
-            ConnectionError::ConnectionClosed(close) => alert(close.error_code).map(Self::Refused),
+            ConnectionError::ConnectionClosed(close) => alert(close.error_code).map(Self::Rejected),
             _ => None,
         }
     }

@@ -79,7 +79,7 @@ impl Suites {
             match SUPPORTED.iter().find(|(known, _)| *known == name) {
                 Some((_, suite)) => enabled.push(**suite),
                 None if UNSUPPORTED.iter().any(|part| name.contains(part)) => omitted.push(name),
-                None => return Err(refusal(&format!("`{name}` is not a cipher suite"))),
+                None => return Err(rejection(&format!("`{name}` is not a cipher suite"))),
             }
         }
         let allows = |suite: &SupportedCipherSuite| {
@@ -92,7 +92,7 @@ impl Suites {
             algorithm.is_none_or(|algorithm| suite.usable_for_signature_algorithm(algorithm))
         };
         if !enabled.iter().any(is_usable) {
-            return Err(refusal(
+            return Err(rejection(
                 "no listed suite is supported with ssl.enabled.protocols and the certificate's key",
             ));
         }
@@ -114,7 +114,7 @@ fn of_rustls(version: TlsVersion) -> &'static SupportedProtocolVersion {
     }
 }
 
-fn refusal(reason: &str) -> TlsError {
+fn rejection(reason: &str) -> TlsError {
     let supported = SUPPORTED.map(|(name, _)| name).join(", ");
     TlsError::Setting {
         name: "ssl.cipher.suites",

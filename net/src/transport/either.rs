@@ -220,7 +220,7 @@ fn streams((send, recv): (network::Outgoing, network::Incoming)) -> Streams {
 fn write_error(end: network::WriteEnd) -> WriteError {
     match end {
         network::WriteEnd::Stopped(code) => WriteError::Stopped(code_of(code)),
-        network::WriteEnd::Lost(why) => WriteError::ConnectionLost(lost(why)),
+        network::WriteEnd::Lost(reason) => WriteError::ConnectionLost(lost(reason)),
         network::WriteEnd::Closed => WriteError::ClosedStream,
     }
 }
@@ -297,7 +297,7 @@ impl SendStream {
                 let stopped = simulated.stopped();
                 Box::pin(async move {
                     let code = stopped.await;
-                    let code = code.map_err(|why| StoppedError::ConnectionLost(lost(why)))?;
+                    let code = code.map_err(|reason| StoppedError::ConnectionLost(lost(reason)))?;
                     Ok(code.map(code_of))
                 })
             }
@@ -320,7 +320,7 @@ impl RecvStream {
             Self::Simulated(simulated) => match simulated.read(len).await {
                 Ok(bytes) => Ok(bytes.map(|bytes| Chunk { offset: 0, bytes })),
                 Err(network::ReadEnd::Reset(code)) => Err(ReadError::Reset(code_of(code))),
-                Err(network::ReadEnd::Lost(why)) => Err(ReadError::ConnectionLost(lost(why))),
+                Err(network::ReadEnd::Lost(reason)) => Err(ReadError::ConnectionLost(lost(reason))),
             },
         }
     }

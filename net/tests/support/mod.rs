@@ -88,7 +88,7 @@ pub struct Counts {
     pub wakeups: u64,
     pub receive_errors: u64,
     pub accepted: u64,
-    pub turned_away: u64,
+    pub rejected: u64,
     pub postponed: u64,
     pub retried: u64,
     pub timed_out: u64,
@@ -164,9 +164,9 @@ impl Broker {
     }
 
     pub fn counts(&self, shard: usize) -> Counts {
-        let (answer, answered) = flume::bounded(1);
-        self.count_requests[shard].send(answer).unwrap();
-        answered.recv().unwrap()
+        let (response, responded) = flume::bounded(1);
+        self.count_requests[shard].send(response).unwrap();
+        responded.recv().unwrap()
     }
 
     fn end(&mut self) {
@@ -195,8 +195,8 @@ async fn serve(endpoint: ShardEndpoint, requests: flume::Receiver<flume::Sender<
             spawn(Class::Foreground, echo(connection.into())).detach();
         }
     });
-    while let Ok(answer) = requests.recv_async().await {
-        answer.send(counts(&endpoint)).ok();
+    while let Ok(response) = requests.recv_async().await {
+        response.send(counts(&endpoint)).ok();
     }
     endpoint
         .shut_down("the test is over", Duration::from_secs(1))
@@ -228,7 +228,7 @@ fn counts(endpoint: &ShardEndpoint) -> Counts {
         wakeups: datagrams.wakeups.get(),
         receive_errors: datagrams.receive_errors.get(),
         accepted: attempts.accepted.get(),
-        turned_away: attempts.turned_away.get(),
+        rejected: attempts.rejected.get(),
         postponed: attempts.postponed.get(),
         retried: attempts.retried.get(),
         timed_out: attempts.timed_out.get(),

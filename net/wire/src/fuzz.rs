@@ -40,8 +40,8 @@ fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
     if let Ok(message) = M::from_archive(data) {
         let bytes = encode(StreamKind::Control, &message)
             .expect("a decoded message fits within the size limit");
-        let (_, again) = decode::<M>(&bytes).expect("an encoded message can be decoded");
-        assert_eq!(again, message);
+        let (_, round_tripped) = decode::<M>(&bytes).expect("an encoded message can be decoded");
+        assert_eq!(round_tripped, message);
     }
 }
 
@@ -116,8 +116,8 @@ pub fn acks(data: &[u8]) {
     for chunk in data.chunks(usize::from(first % 64) + 1) {
         reader.push(Bytes::copy_from_slice(chunk));
         while let Some(ack) = reader.next_ack() {
-            let again = crate::Ack::from_bytes(&ack.to_bytes());
-            assert_eq!(again, ack);
+            let round_tripped = crate::Ack::from_bytes(&ack.to_bytes());
+            assert_eq!(round_tripped, ack);
             count += 1;
         }
     }
@@ -159,9 +159,9 @@ where
                 Ok(Some(record)) => {
                     taken += R::LEN;
                     run = Some(run_len(&record));
-                    let mut again = bytes::BytesMut::new();
-                    record.put(&mut again);
-                    assert_eq!(R::from_bytes(&again), Ok(record));
+                    let mut round_tripped = bytes::BytesMut::new();
+                    record.put(&mut round_tripped);
+                    assert_eq!(R::from_bytes(&round_tripped), Ok(record));
                 }
                 Err(error) => {
                     let _ = error.code();
@@ -188,12 +188,12 @@ pub fn quorum(data: &[u8]) {
     let Some((&first, data)) = data.split_first() else {
         return;
     };
-    let (mut reader, mut again) = (QuorumReader::default(), bytes::BytesMut::new());
+    let (mut reader, mut round_tripped) = (QuorumReader::default(), bytes::BytesMut::new());
     for chunk in data.chunks(usize::from(first % 64) + 1) {
         reader.push(Bytes::copy_from_slice(chunk));
         loop {
             match reader.next_message() {
-                Ok(Some(message)) => put_quorum_message(&mut again, &message),
+                Ok(Some(message)) => put_quorum_message(&mut round_tripped, &message),
                 Ok(None) => break,
                 Err(error) => {
                     let _ = error.code();
@@ -202,7 +202,7 @@ pub fn quorum(data: &[u8]) {
             }
         }
     }
-    assert_eq!(again, data[..again.len()]);
+    assert_eq!(round_tripped, data[..round_tripped.len()]);
     // The length prefix of an incomplete message has already been consumed.
-    assert!(again.len() + reader.pending_bytes() <= data.len());
+    assert!(round_tripped.len() + reader.pending_bytes() <= data.len());
 }

@@ -44,8 +44,8 @@ impl QuorumOpen {
         } = self;
         let sender = to_archive(&Sender { cluster, broker })?;
         let mut bytes = AlignedVec::with_capacity(FOUNDING_LEN + sender.len());
-        if let Some(founding) = self.founding {
-            bytes.extend_from_slice(&founding);
+        if let Some(founding_id) = self.founding {
+            bytes.extend_from_slice(&founding_id);
         }
         bytes.extend_from_slice(&sender);
         Ok(bytes)
@@ -53,14 +53,14 @@ impl QuorumOpen {
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let Sender { cluster, broker } = from_archive(bytes)?;
-        let founding = match bytes.len() >= FOUNDING_LEN + size_of::<ArchivedSender>() {
+        let founding_id = match bytes.len() >= FOUNDING_LEN + size_of::<ArchivedSender>() {
             true => bytes.first_chunk().copied(),
             false => None,
         };
         Ok(Self {
             cluster,
             broker,
-            founding,
+            founding: founding_id,
         })
     }
 }
@@ -173,8 +173,11 @@ mod tests {
         // The first release's format: the cluster id, then the broker id in four bytes.
         let mut earlier = vec![7; 16];
         earlier.extend_from_slice(&[3, 0, 0, 0]);
-        let founding = None;
-        let expected = QuorumOpen { founding, ..open };
+        let founding_id = None;
+        let expected = QuorumOpen {
+            founding: founding_id,
+            ..open
+        };
         assert_eq!(QuorumOpen::from_bytes(&earlier).unwrap(), expected);
         assert_eq!(expected.to_bytes().unwrap().as_slice(), earlier);
     }

@@ -185,9 +185,9 @@ fn a_message_over_the_limit_is_rejected_by_both_sides() {
     };
     let mut reader = MessageReader::default();
     reader.push(Bytes::copy_from_slice(&preface.to_bytes()));
-    let refused = reader.preface().unwrap_err();
+    let rejected = reader.preface().unwrap_err();
     assert_eq!(
-        refused,
+        rejected,
         DecodeError::Preface(PrefaceError::Length(message_len))
     );
 }
@@ -278,8 +278,8 @@ fn a_run_of_frames_over_the_limit_is_rejected() {
     };
     let mut bytes = BytesMut::new();
     record.put(&mut bytes);
-    let refused = LeaderRecord::from_bytes(&bytes);
-    assert_eq!(refused, Err(DecodeError::RunLength(MAX_RUN_LEN + 1)));
+    let rejected = LeaderRecord::from_bytes(&bytes);
+    assert_eq!(rejected, Err(DecodeError::RunLength(MAX_RUN_LEN + 1)));
 }
 
 #[test]
@@ -312,9 +312,9 @@ fn an_oversized_quorum_message_is_rejected_by_its_header() {
     let len = u32::try_from(MAX_MESSAGE_LEN).unwrap() + 1;
     let mut reader = QuorumReader::default();
     reader.push(Bytes::copy_from_slice(&len.to_le_bytes()));
-    let refused = reader.next_message();
+    let rejected = reader.next_message();
     assert_eq!(
-        refused,
+        rejected,
         Err(DecodeError::MessageLength(MAX_MESSAGE_LEN + 1))
     );
 }

@@ -14,9 +14,9 @@ use super::elect::ElectionPolicy;
 use super::partition::{once, without};
 use super::{
     AlterPartition, Applied, Changed, Cluster, CommandResult, LeaderRecovery, Partition,
-    PartitionOutcome, Resignation, WITHDRAWN_PROPOSALS, refuse,
+    PartitionOutcome, Resignation, WITHDRAWN_PROPOSALS, reject,
 };
-use crate::metadata::Refusal;
+use crate::metadata::Rejection;
 use crate::planted::{Planted, is_planted};
 
 impl Cluster {
@@ -25,7 +25,7 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
         partitions: &[AlterPartition],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         let mut changes = Vec::new();
         let mut outcomes = Vec::with_capacity(partitions.len());
@@ -43,8 +43,8 @@ impl Cluster {
             };
             outcomes.push(outcome);
         }
-        let answer = CommandResult::Partitions(outcomes);
-        Ok(Applied { answer, changes })
+        let response = CommandResult::Partitions(outcomes);
+        Ok(Applied { response, changes })
     }
 
     /// Bumps the epoch of an otherwise unchanged partition, which fences earlier proposals.
@@ -64,7 +64,7 @@ impl Cluster {
         broker: BrokerId,
         epoch: BrokerEpoch,
         partitions: &[Resignation],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         let mut changes = Vec::new();
         let mut outcomes = Vec::with_capacity(partitions.len());
@@ -83,8 +83,8 @@ impl Cluster {
             let partition = self.partition(resignation.log).cloned();
             outcomes.push(PartitionOutcome { code, partition });
         }
-        let answer = CommandResult::Partitions(outcomes);
-        Ok(Applied { answer, changes })
+        let response = CommandResult::Partitions(outcomes);
+        Ok(Applied { response, changes })
     }
 
     /// Returns the partition with its leader removed from the in-sync set, or an error code.
@@ -114,13 +114,13 @@ impl Cluster {
         &self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         match self.broker(broker) {
-            None => refuse(
+            None => reject(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
             ),
-            Some(registered) if registered.epoch != epoch => refuse(
+            Some(registered) if registered.epoch != epoch => reject(
                 ErrorCode::StaleBrokerEpoch,
                 format!(
                     "broker {broker} has epoch {}, not {epoch}",

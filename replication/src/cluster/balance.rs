@@ -8,9 +8,9 @@ use millrace_model::{
 };
 
 use super::partition::without;
-use super::place::{pass_leadership, replacement};
-use super::{Cluster, Partition, refuse};
-use crate::metadata::Refusal;
+use super::placement::{pass_leadership, replacement};
+use super::{Cluster, Partition, reject};
+use crate::metadata::Rejection;
 
 /// Percentage of its preferred partitions that a broker may not be leading before leaders move.
 /// This is Kafka's default for `leader.imbalance.per.broker.percentage`.
@@ -28,31 +28,31 @@ pub struct LeaderMove {
 }
 
 impl Cluster {
-    /// Returns up to `most` leaderships to move back to their preferred replica. Only brokers that
+    /// Returns up to `max` leaderships to move back to their preferred replica. Only brokers that
     /// lead much less than they should are considered.
     #[must_use]
-    pub fn unbalanced_leaders(&self, most: usize) -> Vec<LeaderMove> {
+    pub fn unbalanced_leaders(&self, max: usize) -> Vec<LeaderMove> {
         let is_unbalanced = |broker: &BrokerId| {
-            let share = self.tally.share(*broker);
+            let share = self.counts.share(*broker);
             self.is_active(*broker) && share.displaced * 100 > share.leaders * TOLERATED_PERCENT
         };
         let moves_to = |to: BrokerId| {
-            self.tally.displaced(to).filter_map(move |log| {
+            self.counts.displaced(to).filter_map(move |log| {
                 let from = self.partition(log)?.leader;
                 Some(LeaderMove { log, from, to })
             })
         };
         let brokers = self.brokers.keys().copied().filter(is_unbalanced);
-        brokers.flat_map(moves_to).take(most).collect()
+        brokers.flat_map(moves_to).take(max).collect()
     }
 
     /// Returns the partitions to move off cordoned brokers, each with its target replicas. The
-    /// limit `most` includes reassignments in progress. A reassignment towards a cordoned broker is
+    /// limit `max` includes reassignments in progress. A reassignment towards a cordoned broker is
     /// redirected immediately.
     #[must_use]
     pub fn drains(
         &self,
-        most: usize,
+        max: usize,
         mut reserve: impl FnMut(LogId, BrokerId) -> bool,
     ) -> Vec<(LogId, Vec<BrokerId>)> {
         let cordoned: Vec<BrokerId> = self
@@ -62,7 +62,7 @@ impl Cluster {
             .collect();
         if cordoned
             .iter()
-            .all(|it| self.tally.share(*it).replicas == 0)
+            .all(|it| self.counts.share(*it).replicas == 0)
         {
             return Vec::new();
         }
@@ -90,16 +90,16 @@ impl Cluster {
             drain(is_own, log, partition)
         };
         let moving = self.reassigning().filter_map(&mut drain);
-        let mut drains: Vec<_> = moving.take(most).collect();
+        let mut drains: Vec<_> = moving.take(max).collect();
         let partitions = self.topics().flat_map(|topic| topic.logs());
         let resting = partitions.filter(|(_, it)| !it.is_reassigning());
-        drains.extend(resting.filter_map(drain).take(self.room_to_move(most)));
+        drains.extend(resting.filter_map(drain).take(self.room_to_move(max)));
         drains
     }
 
-    /// Returns how many more reassignments may start, given a limit of `most`.
-    fn room_to_move(&self, most: usize) -> usize {
-        most.saturating_sub(self.moving())
+    /// Returns how many more reassignments may start, given a limit of `max`.
+    fn room_to_move(&self, max: usize) -> usize {
+        max.saturating_sub(self.moving())
     }
 
     /// Returns the number of reassignments in progress. Those towards an inactive broker do not
@@ -113,21 +113,21 @@ impl Cluster {
         partitions.filter(is_copied).count()
     }
 
-    /// Returns the partitions of internal topics that have fewer than `wanted` replicas, each with
-    /// one replica added. The limit `most` includes reassignments in progress. These topics were
+    /// Returns the partitions of internal topics that have fewer than `desired` replicas, each with
+    /// one replica added. The limit `max` includes reassignments in progress. These topics were
     /// created with fewer brokers, so a new broker also becomes the preferred leader of its share.
     #[must_use]
     pub fn widenings(
         &self,
-        wanted: usize,
-        most: usize,
+        desired: usize,
+        max: usize,
         mut reserve: impl FnMut(LogId, BrokerId) -> bool,
     ) -> Vec<(LogId, Vec<BrokerId>)> {
         let own = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
         let own = own.filter_map(|name| self.topic_named(name));
         let mut loads = self.loads();
         let widen = |(log, partition): (LogId, &Partition)| {
-            if partition.replicas.len() >= wanted || partition.is_reassigning() {
+            if partition.replicas.len() >= desired || partition.is_reassigning() {
                 return None;
             }
             let another = replacement(&mut loads, &partition.replicas, |it| reserve(log, it))?;
@@ -137,7 +137,7 @@ impl Cluster {
             Some((log, replicas))
         };
         let partitions = own.flat_map(|topic| topic.logs()).filter_map(widen);
-        partitions.take(self.room_to_move(most)).collect()
+        partitions.take(self.room_to_move(max)).collect()
     }
 
     /// Checks that the other brokers can take over a broker's replicas. Internal topics are exempt,
@@ -145,7 +145,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_REPLICATION_FACTOR` if a partition has more replicas than brokers would remain.
-    pub fn check_emptying(&self, broker: BrokerId) -> Result<(), Refusal> {
+    pub fn check_emptying(&self, broker: BrokerId) -> Result<(), Rejection> {
         let can = |it: &&super::Broker| !it.cordoned && it.id != broker;
         let others = self.brokers().filter(can).count();
         for topic in self
@@ -156,7 +156,7 @@ impl Cluster {
                 partition.target().contains(&broker) && partition.target().len() > others
             };
             if let Some((log, partition)) = topic.logs().find(held) {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidReplicationFactor,
                     format!(
                         "{} has {} replicas, but only {others} brokers would remain without broker \

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use millrace_model::{Companion, Companions, ErrorCode, LogId, TopicId};
 
 use super::topics::unknown;
-use super::{Applied, Cluster, ClusterRequest, ClusterTopic, Partition, QUEUES, refuse};
-use crate::metadata::{Override, Refusal, merge_overrides};
+use super::{Applied, Cluster, ClusterRequest, ClusterTopic, Partition, QUEUES, reject};
+use crate::metadata::{Override, Rejection, merge_overrides};
 
 impl Cluster {
     /// Returns the state of the partition that a log belongs to, if the log exists.
@@ -28,7 +28,7 @@ impl Cluster {
 
     /// Adds the companions and bumps all partition epochs. That fences ISR expansions in flight,
     /// whose new members the companions would not wait for.
-    pub(super) fn add_share_state(&mut self, id: TopicId) -> Result<Applied, Refusal> {
+    pub(super) fn add_share_state(&mut self, id: TopicId) -> Result<Applied, Rejection> {
         self.check_companion_level()?;
         let Some(topic) = self.topics.get_mut(&id) else {
             return unknown(id);
@@ -53,20 +53,20 @@ impl Cluster {
     }
 
     /// Checks that a new topic with these settings would get the companions that it needs.
-    pub(super) fn check_delays(&self, overrides: &[Override]) -> Result<(), Refusal> {
+    pub(super) fn check_delays(&self, overrides: &[Override]) -> Result<(), Rejection> {
         match has_delays(overrides) {
             true => self.check_companion_level(),
             false => Ok(()),
         }
     }
 
-    fn check_companion_level(&self) -> Result<(), Refusal> {
+    fn check_companion_level(&self) -> Result<(), Rejection> {
         if self.feature_level >= QUEUES {
             return Ok(());
         }
         let message =
             format!("share groups and delayed delivery require millrace.version={QUEUES}");
-        refuse(ErrorCode::UnsupportedVersion, message)
+        reject(ErrorCode::UnsupportedVersion, message)
     }
 }
 

@@ -17,16 +17,16 @@ use super::elect::ElectionPolicy;
 use super::topics::unknown;
 use super::{
     Applied, Changed, Cluster, ClusterRequest, Command, ConfigChange, ConfigOwner, MAX_NAME_LEN,
-    MAX_NAMED_OWNERS, NAMED_SETTINGS, NamedKind, NamedOwner, Partition, refuse,
+    MAX_NAMED_OWNERS, NAMED_SETTINGS, NamedKind, NamedOwner, Partition, reject,
 };
-use crate::metadata::{Override, Refusal};
+use crate::metadata::{Override, Rejection};
 
 impl Cluster {
     pub(super) fn alter_configs(
         &mut self,
         owner: ConfigOwner,
         changes: &[ConfigChange],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         match owner {
             ConfigOwner::Topic(id) if self.topic(id).is_none() => return unknown(id),
             ConfigOwner::Broker(id) if self.broker(id).is_none() => return unregistered(id),
@@ -59,7 +59,7 @@ impl Cluster {
         &mut self,
         owner: &NamedOwner,
         changes: &[ConfigChange],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         let present = self.named_configs(owner);
         let merged = merge(present, changes);
         self.check_overrides(present, &merged)?;
@@ -68,7 +68,7 @@ impl Cluster {
         }
         check_owner(owner)?;
         if present.is_empty() && self.named_configs.len() >= MAX_NAMED_OWNERS {
-            return refuse(
+            return reject(
                 ErrorCode::PolicyViolation,
                 format!(
                     "at most {MAX_NAMED_OWNERS} groups, subscriptions and brokers may have settings"
@@ -92,7 +92,7 @@ impl Cluster {
         };
         let mut changes = vec![changed];
         changes.extend(self.forget_eligible(&topics, before));
-        let leaderless: Vec<LogId> = self.tally.leaderless().collect();
+        let leaderless: Vec<LogId> = self.counts.leaderless().collect();
         changes.extend(leaderless.into_iter().filter_map(|log| {
             let partition = self.partition(log)?.clone();
             self.complete_change(log, partition, ElectionPolicy::Stay)
@@ -125,7 +125,7 @@ impl Cluster {
 impl Cluster {
     /// Rejects an empty `cleanup.policy` while older brokers may be present. They would treat it as
     /// the default and delete records.
-    pub(super) fn check_policy(&self, request: &ClusterRequest) -> Result<(), Refusal> {
+    pub(super) fn check_policy(&self, request: &ClusterRequest) -> Result<(), Rejection> {
         let is_empty =
             |name: &str, value: &str| name == "cleanup.policy" && value.trim().is_empty();
         let keeps_all = match request {
@@ -140,7 +140,7 @@ impl Cluster {
             _ => false,
         };
         match keeps_all && self.feature_level < NAMED_SETTINGS {
-            true => refuse(
+            true => reject(
                 ErrorCode::InvalidConfig,
                 format!("a topic without a cleanup.policy needs feature level {NAMED_SETTINGS}"),
             ),
@@ -153,12 +153,12 @@ impl Cluster {
         &self,
         owner: NamedOwner,
         changes: Vec<(String, Option<String>)>,
-    ) -> Result<Command, Refusal> {
+    ) -> Result<Command, Rejection> {
         check_owner(&owner)?;
         if self.feature_level < NAMED_SETTINGS {
             // Not `UNSUPPORTED_VERSION`, because Kafka's tools would replace the message with their
             // own.
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!(
                     "the cluster is at feature level {}, but these settings need {NAMED_SETTINGS}: once \
@@ -179,12 +179,12 @@ impl Cluster {
 /// Converts changes of a topic's settings to their canonical stored values.
 pub(super) fn canonical_changes(
     changes: Vec<(String, Option<String>)>,
-) -> Result<Vec<ConfigChange>, Refusal> {
+) -> Result<Vec<ConfigChange>, Rejection> {
     let change = |(name, value): (String, Option<String>)| {
         let value = value.map(|value| TopicSettings::canonical(&name, &value));
         let value = value.transpose();
         let value =
-            value.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+            value.map_err(|error| Rejection::new(ErrorCode::InvalidConfig, error.to_string()))?;
         Ok(ConfigChange { name, value })
     };
     changes.into_iter().map(change).collect()
@@ -224,19 +224,19 @@ impl NamedOwner {
 }
 
 /// Checks that the owner's name is valid.
-pub(super) fn check_owner(owner: &NamedOwner) -> Result<(), Refusal> {
+pub(super) fn check_owner(owner: &NamedOwner) -> Result<(), Rejection> {
     let is_named = owner.kind == NamedKind::Broker || !owner.name.is_empty();
     if is_named && owner.name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
-    refuse(
+    reject(
         ErrorCode::InvalidRequest,
         format!("a name must have 1 to {MAX_NAME_LEN} bytes"),
     )
 }
 
-fn unregistered<T>(id: BrokerId) -> Result<T, Refusal> {
-    refuse(
+fn unregistered<T>(id: BrokerId) -> Result<T, Rejection> {
+    reject(
         ErrorCode::BrokerIdNotRegistered,
         format!("broker {id} is not registered"),
     )
@@ -335,14 +335,14 @@ mod tests {
             "consumer.session.timeout.ms",
             Some("5"),
         );
-        let refusal = cluster.plan(request).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidRequest);
+        let rejection = cluster.plan(request).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::InvalidRequest);
         let request = ClusterRequest::AlterTopicConfigs {
             name: "t".to_owned(),
             changes: vec![("cleanup.policy".to_owned(), Some(String::new()))],
         };
-        let refusal = cluster.plan(request).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+        let rejection = cluster.plan(request).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::InvalidConfig);
     }
 
     #[test]

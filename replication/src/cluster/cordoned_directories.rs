@@ -6,8 +6,8 @@
 
 use millrace_model::{BrokerId, ErrorCode};
 
-use super::{Cluster, Command, ConfigChange, ConfigOwner, refuse};
-use crate::metadata::Refusal;
+use super::{Cluster, Command, ConfigChange, ConfigOwner, reject};
+use crate::metadata::Rejection;
 
 const SETTING: &str = "directories.cordoned";
 
@@ -47,9 +47,9 @@ impl Cluster {
     pub fn check_directories<'a>(
         &self,
         mut brokers: impl Iterator<Item = &'a BrokerId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         match brokers.find(|it| self.has_only_cordoned_directories(**it)) {
-            Some(broker) => refuse(
+            Some(broker) => reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("all log directories of broker {broker} are cordoned"),
             ),

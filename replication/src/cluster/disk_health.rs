@@ -43,7 +43,7 @@ const RELAPSE_MS: u64 = 30_000;
 
 /// Maximum time that one tick adds to a pending probe, so that a process pause is not blamed on the
 /// disk.
-const LONGEST_TICK_MS: u64 = 250;
+const MAX_TICK_MS: u64 = 250;
 
 /// A broker's report on its disk.
 #[derive(
@@ -109,7 +109,7 @@ impl DiskHealth {
 
     /// Re-evaluates the disk. `brokers` is the number of unfenced brokers, including this one.
     pub fn tick(&mut self, now: Timestamp, is_full: bool, brokers: usize) {
-        let step = elapsed(self.ticked, now).min(LONGEST_TICK_MS);
+        let step = elapsed(self.ticked, now).min(MAX_TICK_MS);
         self.pending_ms = self.pending_ms.map(|pending| pending + step);
         (self.ticked, self.is_full) = (now, is_full);
         self.peers

@@ -11,7 +11,7 @@ use super::{
     Applied, BrokerState, Changed, Cluster, CommandResult, ElectionKind, LeaderRecovery, Partition,
     PartitionOutcome,
 };
-use crate::metadata::Refusal;
+use crate::metadata::Rejection;
 use crate::planted::{Planted, is_planted};
 
 /// The election policy for a change.
@@ -83,12 +83,12 @@ impl Cluster {
         policy: ElectionPolicy,
         change: impl Fn(LogId, &Partition) -> Option<Partition>,
     ) -> Vec<Changed> {
-        let mut wanted = Vec::new();
+        let mut desired = Vec::new();
         for topic in self.topics.values() {
             let changed = |(log, partition)| Some((log, change(log, partition)?));
-            wanted.extend(topic.logs().filter_map(changed));
+            desired.extend(topic.logs().filter_map(changed));
         }
-        wanted
+        desired
             .into_iter()
             .filter_map(|(log, next)| self.complete_change(log, next, policy))
             .collect()
@@ -184,7 +184,7 @@ impl Cluster {
         &mut self,
         kind: ElectionKind,
         partitions: &[LogId],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         let mut changes = Vec::new();
         let mut outcomes = Vec::with_capacity(partitions.len());
         for &log in partitions {
@@ -193,8 +193,8 @@ impl Cluster {
             let partition = self.partition(log).cloned();
             outcomes.push(PartitionOutcome { code, partition });
         }
-        let answer = CommandResult::Partitions(outcomes);
-        Ok(Applied { answer, changes })
+        let response = CommandResult::Partitions(outcomes);
+        Ok(Applied { response, changes })
     }
 
     fn elect_leader(&mut self, kind: ElectionKind, log: LogId) -> (ErrorCode, Option<Changed>) {

@@ -2,7 +2,7 @@
 //!
 //! The cluster ID is configured, so two groups of brokers can each found a cluster under the same
 //! one. The quorum cannot tell their logs apart, because it compares only indexes and terms. Each
-//! cluster therefore has a [`Founding`], which the first leader generates. It is replicated like
+//! cluster therefore has a [`FoundingId`], which the first leader generates. It is replicated like
 //! all other metadata and never changes.
 //!
 //! It is stored as the cluster-wide setting [`FOUNDING_SETTING`], so older versions store and
@@ -31,7 +31,7 @@ pub const CLAIM_LEN: usize = 32;
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
-pub struct Founding([u8; 16]);
+pub struct FoundingId([u8; 16]);
 
 /// A broker's knowledge of its cluster's founding ID.
 #[derive(
@@ -39,7 +39,7 @@ pub struct Founding([u8; 16]);
 )]
 pub struct FoundingClaim {
     /// The founding ID in the broker's log.
-    pub founding: Option<Founding>,
+    pub founding: Option<FoundingId>,
     /// Whether the founding ID is committed and therefore final.
     pub is_committed: bool,
 }
@@ -62,7 +62,7 @@ pub struct MetadataSummary {
     pub leader: Option<BrokerId>,
 }
 
-impl Founding {
+impl FoundingId {
     /// Returns the founding ID that this incarnation assigns. An incarnation founds at most one
     /// cluster, because the result is stored in its data directory.
     #[must_use]
@@ -83,7 +83,7 @@ impl Founding {
     }
 }
 
-impl fmt::Display for Founding {
+impl fmt::Display for FoundingId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
@@ -117,22 +117,22 @@ impl FoundingClaim {
         if !self.is_committed || self.founding == sender.founding {
             return true;
         }
-        let is_answer = matches!(
+        let is_response = matches!(
             body,
-            Body::PreVoteAnswer { .. }
-                | Body::VoteAnswer { .. }
-                | Body::AppendAnswer(_)
-                | Body::SnapshotAnswer { .. }
+            Body::PreVoteResponse { .. }
+                | Body::VoteResponse { .. }
+                | Body::AppendResponse(_)
+                | Body::SnapshotResponse { .. }
         );
-        is_answer && !sender.is_committed
+        is_response && !sender.is_committed
     }
 
     /// Encodes the claim: the founding ID (16 bytes), a presence flag, a committed flag, and zeros.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; CLAIM_LEN] {
         let mut bytes = [0; CLAIM_LEN];
-        if let Some(Founding(founding)) = self.founding {
-            bytes[..16].copy_from_slice(&founding);
+        if let Some(FoundingId(founding_id)) = self.founding {
+            bytes[..16].copy_from_slice(&founding_id);
             bytes[16] = 1;
         }
         bytes[17] = u8::from(self.is_committed);
@@ -142,13 +142,13 @@ impl FoundingClaim {
     /// Decodes a claim, ignoring trailing fields that later versions may add.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; CLAIM_LEN]) -> Self {
-        let (founding, rest) = bytes
+        let (founding_id, rest) = bytes
             .split_first_chunk()
             .expect("a claim is longer than its founding id");
-        let founding = (rest[0] == 1).then_some(Founding(*founding));
+        let founding_id = (rest[0] == 1).then_some(FoundingId(*founding_id));
         Self {
-            founding,
-            is_committed: founding.is_some() && rest[1] == 1,
+            founding: founding_id,
+            is_committed: founding_id.is_some() && rest[1] == 1,
         }
     }
 }
@@ -156,12 +156,12 @@ impl FoundingClaim {
 impl Command {
     /// Returns the command that sets the cluster's founding ID.
     #[must_use]
-    pub fn name_founding(founding: Founding) -> Self {
+    pub fn name_founding(founding_id: FoundingId) -> Self {
         Self::AlterConfigs {
             owner: ConfigOwner::AllBrokers,
             changes: vec![ConfigChange {
                 name: FOUNDING_SETTING.to_owned(),
-                value: Some(founding.to_string()),
+                value: Some(founding_id.to_string()),
             }],
         }
     }
@@ -169,7 +169,7 @@ impl Command {
     /// Returns the founding ID that this command sets, if any, or `Some(None)` if it would remove
     /// the ID.
     #[must_use]
-    pub fn named_founding(&self) -> Option<Option<Founding>> {
+    pub fn named_founding(&self) -> Option<Option<FoundingId>> {
         let Self::AlterConfigs { owner, changes } = self else {
             return None;
         };
@@ -177,17 +177,17 @@ impl Command {
             *owner == ConfigOwner::AllBrokers && change.name == FOUNDING_SETTING
         };
         let change = changes.iter().rfind(is_it)?;
-        Some(change.value.as_deref().and_then(Founding::parse))
+        Some(change.value.as_deref().and_then(FoundingId::parse))
     }
 }
 
 impl Cluster {
     /// Returns the founding ID. A cluster founded by an older version initially has none.
     #[must_use]
-    pub fn founding(&self) -> Option<Founding> {
+    pub fn founding_id(&self) -> Option<FoundingId> {
         let settings = self.configs(ConfigOwner::AllBrokers);
-        let founding = settings.iter().find(|it| it.name == FOUNDING_SETTING)?;
-        Founding::parse(&founding.value)
+        let founding_id = settings.iter().find(|it| it.name == FOUNDING_SETTING)?;
+        FoundingId::parse(&founding_id.value)
     }
 
     /// Returns a hash of the brokers, topics, topic settings and partitions. Copies of the metadata
@@ -209,7 +209,7 @@ impl Cluster {
         }
         if self.feature_level >= LARGE_METADATA {
             // Brokers compare their copies periodically, which must not visit every topic.
-            print.number(self.tally.checksum());
+            print.number(self.counts.checksum());
             return print.0;
         }
         for topic in self.topics() {
@@ -298,24 +298,24 @@ mod tests {
     use super::*;
     use crate::quorum::Appended;
 
-    const ONE: Founding = Founding([1; 16]);
-    const OTHER: Founding = Founding([2; 16]);
+    const ONE: FoundingId = FoundingId([1; 16]);
+    const OTHER: FoundingId = FoundingId([2; 16]);
 
-    fn claim(founding: Option<Founding>, is_committed: bool) -> FoundingClaim {
+    fn claim(founding_id: Option<FoundingId>, is_committed: bool) -> FoundingClaim {
         FoundingClaim {
-            founding,
+            founding: founding_id,
             is_committed,
         }
     }
 
-    fn founded(by: Founding) -> Cluster {
+    fn founded(by: FoundingId) -> Cluster {
         let mut cluster = Cluster::default();
         let found = Command::CreateCluster {
             cluster: ClusterId([7; 16]),
             level: 2,
         };
         cluster.apply(Index(1), &found).unwrap();
-        assert_eq!(cluster.founding(), None);
+        assert_eq!(cluster.founding_id(), None);
         cluster
             .apply(Index(2), &Command::name_founding(by))
             .unwrap();
@@ -325,14 +325,14 @@ mod tests {
     #[test]
     fn the_founding_id_is_stored_with_the_metadata() {
         let cluster = founded(ONE);
-        assert_eq!(cluster.founding(), Some(ONE));
+        assert_eq!(cluster.founding_id(), Some(ONE));
         let restored = Cluster::from_snapshot(&cluster.to_snapshot()).unwrap();
-        assert_eq!(restored.founding(), Some(ONE));
+        assert_eq!(restored.founding_id(), Some(ONE));
         assert_eq!(
             Command::name_founding(ONE).named_founding(),
             Some(Some(ONE))
         );
-        assert_eq!(Founding::parse(&"+1".repeat(16)), None);
+        assert_eq!(FoundingId::parse(&"+1".repeat(16)), None);
     }
 
     #[test]
@@ -357,7 +357,7 @@ mod tests {
             commit: Index(3),
             entries: Vec::new(),
         };
-        let answer = Body::AppendAnswer(Appended::Matched(Index(3)));
+        let response = Body::AppendResponse(Appended::Matched(Index(3)));
         let own = claim(Some(ONE), true);
         let may = |sender, body| own.admits(&sender, body);
         assert!(
@@ -365,10 +365,10 @@ mod tests {
             "it is about to be told"
         );
         assert!(!may(claim(Some(OTHER), true), &append));
-        assert!(!may(claim(Some(OTHER), true), &answer));
+        assert!(!may(claim(Some(OTHER), true), &response));
         // An initial voter that was down when the cluster was founded.
         assert!(!may(claim(None, false), &append));
-        assert!(may(claim(None, false), &answer));
+        assert!(may(claim(None, false), &response));
         // A node without a committed founding ID accepts entries from one that has it.
         assert!(claim(None, false).admits(&own, &append));
         assert!(claim(Some(OTHER), false).admits(&own, &append));

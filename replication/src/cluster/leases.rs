@@ -89,7 +89,7 @@ pub enum LeaseEffect {
     /// Propose this command. If it is lost, it is requested again.
     Propose(Command),
     /// Respond to a heartbeat.
-    Answer {
+    Response {
         /// The broker that sent the heartbeat.
         broker: BrokerId,
         /// [`ErrorCode::None`], or the reason why the heartbeat was rejected.
@@ -148,7 +148,7 @@ struct Report {
     epoch: BrokerEpoch,
     /// Heartbeats before this time are ignored, because they may have been in flight when the
     /// process exited.
-    believed_until: Timestamp,
+    ignore_until: Timestamp,
 }
 
 /// The quorum leader's broker leases. Empty on other nodes.
@@ -196,7 +196,7 @@ impl Leases {
                 self.fencings.clear();
                 self.leases.clear();
                 self.reports.clear();
-                self.meet(now, cluster);
+                self.sync_leases(now, cluster);
                 let until = later(now, self.settings.session_timeout_ms / 2);
                 self.leases.values_mut().for_each(|it| it.until = until);
             }
@@ -236,7 +236,7 @@ impl Leases {
         };
         let state = known.map_or(BrokerState::Fenced, |known| known.state);
         let is_valid = code == ErrorCode::None;
-        effects.push(LeaseEffect::Answer {
+        effects.push(LeaseEffect::Response {
             broker,
             code,
             fenced: state == BrokerState::Fenced || !is_valid,
@@ -300,7 +300,7 @@ impl Leases {
         let believed_until = later(now, self.settings.session_timeout_ms / 2);
         let report = Report {
             epoch,
-            believed_until,
+            ignore_until: believed_until,
         };
         self.reports.insert(broker, report);
         self.lease(now, broker, epoch).until = now;
@@ -308,7 +308,7 @@ impl Leases {
     }
 
     fn is_believed_gone(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
-        let is_it = |report: &Report| report.epoch == epoch && now < report.believed_until;
+        let is_it = |report: &Report| report.epoch == epoch && now < report.ignore_until;
         self.reports.get(&broker).is_some_and(is_it)
     }
 
@@ -316,7 +316,7 @@ impl Leases {
         if !self.leads {
             return;
         }
-        self.meet(now, cluster);
+        self.sync_leases(now, cluster);
         let is_due =
             |lease: &Lease| now >= later(lease.until, self.grace_ms) && now >= lease.patient_until;
         let due: Vec<BrokerId> = self
@@ -333,7 +333,7 @@ impl Leases {
     /// Creates leases for unfenced brokers, and drops those of brokers that are unregistered, have
     /// a new epoch, or are fenced and silent. A fenced broker that sends heartbeats keeps its
     /// lease, which records its last proposal.
-    fn meet(&mut self, now: Timestamp, cluster: &Cluster) {
+    fn sync_leases(&mut self, now: Timestamp, cluster: &Cluster) {
         let serves = |broker: &super::Broker| broker.state != BrokerState::Fenced;
         self.leases.retain(|broker, lease| {
             let known = cluster.broker(*broker);
@@ -422,9 +422,9 @@ impl Leases {
 /// Returns whether the broker has a replica of a partition that cannot accept writes.
 fn is_needed(cluster: &Cluster, broker: BrokerId) -> bool {
     cluster.topics().any(|topic| {
-        let least = cluster.min_in_sync(topic);
+        let min = cluster.min_in_sync(topic);
         topic.logs().any(|(_, it)| {
-            (it.leader.is_none() || it.in_sync.len() < least) && it.replicas.contains(&broker)
+            (it.leader.is_none() || it.in_sync.len() < min) && it.replicas.contains(&broker)
         })
     })
 }

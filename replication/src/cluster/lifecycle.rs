@@ -9,16 +9,16 @@ use super::elect::ElectionPolicy;
 use super::partition::without;
 use super::{
     ANNOUNCED_SHUTDOWNS, Applied, Broker, BrokerState, Changed, Cluster, CommandResult,
-    DURABLE_RESTARTS, MAX_ENDPOINTS, MAX_NAME_LEN, NO_LOGS, Partition, Registration, refuse,
+    DURABLE_RESTARTS, MAX_ENDPOINTS, MAX_NAME_LEN, NO_LOGS, Partition, Registration, reject,
 };
-use crate::metadata::{MAX_BROKERS, PRODUCER_ID_BLOCK, Refusal};
+use crate::metadata::{MAX_BROKERS, PRODUCER_ID_BLOCK, Rejection};
 use crate::quorum::Index;
 
 impl Cluster {
-    pub(super) fn found(&mut self, cluster: ClusterId, level: u16) -> Result<Applied, Refusal> {
+    pub(super) fn found(&mut self, cluster: ClusterId, level: u16) -> Result<Applied, Rejection> {
         match self.id {
             Some(id) if id == cluster => Ok(Applied::done(Vec::new())),
-            Some(id) => refuse(
+            Some(id) => reject(
                 ErrorCode::InconsistentClusterId,
                 format!("the cluster already has the id {id}"),
             ),
@@ -36,7 +36,7 @@ impl Cluster {
         &mut self,
         index: Index,
         registration: &Registration,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_registration(registration)?;
         let id = registration.id;
         let before = self.broker(id).cloned();
@@ -61,8 +61,8 @@ impl Cluster {
             cordoned: known.is_some_and(|known| known.cordoned),
         };
         Arc::make_mut(&mut self.brokers).insert(id, broker);
-        let answer = CommandResult::Registered(epoch);
-        Ok(Applied { answer, changes })
+        let response = CommandResult::Registered(epoch);
+        Ok(Applied { response, changes })
     }
 
     /// Resets the partition state of a broker's previous incarnation. The broker leaves all in-sync
@@ -102,17 +102,17 @@ impl Cluster {
         changes
     }
 
-    fn check_registration(&self, registration: &Registration) -> Result<(), Refusal> {
+    fn check_registration(&self, registration: &Registration) -> Result<(), Rejection> {
         let Registration { id, cluster, .. } = registration;
         if self.id != Some(*cluster) {
-            return refuse(
+            return reject(
                 ErrorCode::InconsistentClusterId,
                 format!("broker {id} belongs to a different cluster, {cluster}"),
             );
         }
         let features = registration.features;
         if !features.contains(self.feature_level) {
-            return refuse(
+            return reject(
                 ErrorCode::UnsupportedVersion,
                 format!(
                     "the cluster is at feature level {}, but broker {id} supports {} to {}",
@@ -125,7 +125,7 @@ impl Cluster {
         let mut names = names.chain(&registration.rack);
         let is_too_long = names.any(|name| name.is_empty() || name.len() > MAX_NAME_LEN);
         if is_too_long || registration.endpoints.len() > MAX_ENDPOINTS || id.0 > i32::MAX as u32 {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {id} tried to register with an invalid ID, rack or endpoint list"),
             );
@@ -135,14 +135,14 @@ impl Cluster {
                 if known.incarnation != registration.incarnation
                     && known.state != BrokerState::Fenced =>
             {
-                refuse(
+                reject(
                     ErrorCode::DuplicateBrokerRegistration,
                     format!(
                         "another process is running as broker {id}; it is fenced when its heartbeats stop"
                     ),
                 )
             }
-            None if self.brokers.len() >= MAX_BROKERS => refuse(
+            None if self.brokers.len() >= MAX_BROKERS => reject(
                 ErrorCode::InvalidRequest,
                 format!("the cluster has reached its limit of {MAX_BROKERS} brokers"),
             ),
@@ -154,7 +154,7 @@ impl Cluster {
         &mut self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         if self.is_in(broker, BrokerState::ShuttingDown) {
             return Ok(Applied::done(Vec::new()));
@@ -173,7 +173,7 @@ impl Cluster {
         &mut self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         let mut changes = self.enter_state(broker, BrokerState::Fenced);
         changes.extend(self.leave_in_sync_sets(broker));
@@ -184,7 +184,7 @@ impl Cluster {
         &mut self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         if self.is_in(broker, BrokerState::Fenced) {
             return Ok(Applied::done(Vec::new()));
@@ -224,9 +224,13 @@ impl Cluster {
         !topics.any(|topic| topic.partitions.iter().any(|partition| leads(partition)))
     }
 
-    pub(super) fn cordon(&mut self, broker: BrokerId, cordoned: bool) -> Result<Applied, Refusal> {
+    pub(super) fn cordon(
+        &mut self,
+        broker: BrokerId,
+        cordoned: bool,
+    ) -> Result<Applied, Rejection> {
         let Some(known) = Arc::make_mut(&mut self.brokers).get_mut(&broker) else {
-            return refuse(
+            return reject(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
             );
@@ -239,22 +243,22 @@ impl Cluster {
         }))
     }
 
-    pub(super) fn unregister(&mut self, broker: BrokerId) -> Result<Applied, Refusal> {
+    pub(super) fn unregister(&mut self, broker: BrokerId) -> Result<Applied, Rejection> {
         let Some(known) = self.broker(broker) else {
-            return refuse(
+            return reject(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
             );
         };
         if known.state != BrokerState::Fenced {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is running: stop it first"),
             );
         }
         let held = self.replicas_of(broker);
         if held > 0 {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is a replica of {held} partitions: reassign them first"),
             );
@@ -275,21 +279,21 @@ impl Cluster {
         &mut self,
         broker: BrokerId,
         epoch: BrokerEpoch,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         let count = PRODUCER_ID_BLOCK;
         let Some(next) = self.next_producer_id.checked_add(i64::from(count)) else {
             let message = "producer IDs are exhausted";
-            return refuse(ErrorCode::UnknownServerError, message);
+            return reject(ErrorCode::UnknownServerError, message);
         };
         let first = ProducerId(self.next_producer_id);
         self.next_producer_id = next;
-        let answer = CommandResult::ProducerIds { first, count };
+        let response = CommandResult::ProducerIds { first, count };
         let changes = Vec::new();
-        Ok(Applied { answer, changes })
+        Ok(Applied { response, changes })
     }
 
-    pub(super) fn set_feature_level(&mut self, level: u16) -> Result<Applied, Refusal> {
+    pub(super) fn set_feature_level(&mut self, level: u16) -> Result<Applied, Rejection> {
         self.check_feature_level(level)?;
         let changed = level > self.feature_level;
         self.feature_level = level;
@@ -304,12 +308,12 @@ impl Cluster {
     /// # Errors
     /// `FEATURE_UPDATE_FAILED` if a broker does not support the level or it is below the current
     /// one.
-    pub fn check_feature_level(&self, level: u16) -> Result<(), Refusal> {
+    pub fn check_feature_level(&self, level: u16) -> Result<(), Rejection> {
         let cannot = self
             .brokers()
             .find(|broker| !broker.features.contains(level));
         if let Some(broker) = cannot {
-            return refuse(
+            return reject(
                 ErrorCode::FeatureUpdateFailed,
                 format!(
                     "broker {} supports feature levels {} to {}",
@@ -318,7 +322,7 @@ impl Cluster {
             );
         }
         match level < self.feature_level {
-            true => refuse(
+            true => reject(
                 ErrorCode::FeatureUpdateFailed,
                 format!(
                     "the feature level is {} and cannot be lowered",

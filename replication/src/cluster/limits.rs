@@ -1,14 +1,14 @@
 //! The limits that depend on the feature level.
 //!
-//! `apply` refuses a command that exceeds a limit, so all brokers must use the same limits. Below [`LARGE_METADATA`] those of
+//! `apply` rejects a command that exceeds a limit, so all brokers must use the same limits. Below [`LARGE_METADATA`] those of
 //! earlier releases apply.
 
 use millrace_model::ErrorCode;
 
-use super::{Cluster, LARGE_METADATA, MAX_OVERRIDES, NAMED_SETTINGS, refuse};
+use super::{Cluster, LARGE_METADATA, MAX_OVERRIDES, NAMED_SETTINGS, reject};
 use crate::metadata::{
     MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_SETTING_LEN, MAX_SETTINGS_LEN, MAX_TOPICS,
-    Override, Refusal,
+    Override, Rejection,
 };
 
 /// The limits at one feature level.
@@ -53,17 +53,17 @@ impl Cluster {
     }
 
     /// Checks that there is room for one more topic.
-    pub(super) fn check_topic_count(&self) -> Result<(), Refusal> {
+    pub(super) fn check_topic_count(&self) -> Result<(), Rejection> {
         let count = self.topics.len() as u64 + 1;
         let what = "topics in the cluster";
         self.check_limit(count, what, |it| it.topics, ErrorCode::PolicyViolation)
     }
 
     /// Checks that a topic with `present` partitions can get `more`.
-    pub(super) fn check_room(&self, more: u32, present: u32) -> Result<(), Refusal> {
+    pub(super) fn check_room(&self, more: u32, present: u32) -> Result<(), Rejection> {
         let code = ErrorCode::InvalidPartitions;
         if more == 0 {
-            return refuse(code, "the number of new partitions must be at least 1");
+            return reject(code, "the number of new partitions must be at least 1");
         }
         let in_topic = u64::from(present) + u64::from(more);
         let what = "partitions in one topic";
@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// Checks the length of a setting's name or value.
-    fn check_setting_len(&self, text: &str) -> Result<(), Refusal> {
+    fn check_setting_len(&self, text: &str) -> Result<(), Rejection> {
         let (len, what) = (text.len() as u64, "bytes in one setting");
         self.check_limit(len, what, |it| it.setting_len, ErrorCode::InvalidConfig)
     }
@@ -88,10 +88,10 @@ impl Cluster {
         &self,
         present: &[Override],
         next: &[Override],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let are_sorted = next.windows(2).all(|pair| pair[0].name < pair[1].name);
         if !are_sorted || next.len() > MAX_OVERRIDES {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidConfig,
                 format!("at most {MAX_OVERRIDES} settings, sorted, each once"),
             );
@@ -104,7 +104,7 @@ impl Cluster {
         if growth == 0 {
             return Ok(());
         }
-        let (len, what) = (self.tally.settings_len() + growth, "bytes in all settings");
+        let (len, what) = (self.counts.settings_len() + growth, "bytes in all settings");
         self.check_limit(len, what, |it| it.settings_len, ErrorCode::PolicyViolation)
     }
 
@@ -114,7 +114,7 @@ impl Cluster {
         what: &str,
         limit_of: fn(Limits) -> u64,
         code: ErrorCode,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (level, large) = (self.feature_level, limit_of(LARGE));
         let limit = match level < LARGE_METADATA {
             true => limit_of(SMALL),
@@ -130,7 +130,7 @@ impl Cluster {
             ),
             false => format!("{count} {what} exceed the limit of {large}"),
         };
-        refuse(code, message)
+        reject(code, message)
     }
 }
 

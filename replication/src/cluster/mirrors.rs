@@ -17,9 +17,9 @@ use millrace_model::{
 use super::topics::unknown;
 use super::{
     Applied, Changed, Cluster, ClusterTopic, Command, ConfigChange, ConfigOwner, MIRRORS,
-    NamedKind, NamedOwner, NewTopic, Partition, refuse,
+    NamedKind, NamedOwner, NewTopic, Partition, reject,
 };
-use crate::metadata::{Override, Refusal};
+use crate::metadata::{Override, Rejection};
 
 const PREFIX: &str = "mirror-";
 
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// Derives [`Self::first_mirror_producer_id`] from the settings of `owner`.
-    pub(super) fn note_named_configs(&mut self, owner: &NamedOwner, settings: &[Override]) {
+    pub(super) fn record_named_configs(&mut self, owner: &NamedOwner, settings: &[Override]) {
         if owner.kind == NamedKind::Broker && owner.name == ALL_MIRRORS {
             let first = settings.iter().find(|it| it.name == FIRST_PRODUCER_ID);
             let first = first.and_then(|it| it.value.parse().ok());
@@ -143,10 +143,10 @@ impl Cluster {
         }
     }
 
-    pub(super) fn alter_mirror(&mut self, change: &MirrorChange) -> Result<Applied, Refusal> {
+    pub(super) fn alter_mirror(&mut self, change: &MirrorChange) -> Result<Applied, Rejection> {
         if self.feature_level < MIRRORS {
             let message = format!("mirrors require millrace.version={MIRRORS}");
-            return refuse(ErrorCode::UnsupportedVersion, message);
+            return reject(ErrorCode::UnsupportedVersion, message);
         }
         // A change of several steps is applied to a copy, so that it is atomic.
         let mut next = self.clone();
@@ -155,7 +155,7 @@ impl Cluster {
         Ok(Applied::done(changes))
     }
 
-    fn apply_mirror_change(&mut self, change: &MirrorChange) -> Result<Vec<Changed>, Refusal> {
+    fn apply_mirror_change(&mut self, change: &MirrorChange) -> Result<Vec<Changed>, Rejection> {
         Ok(match change {
             MirrorChange::Define {
                 name,
@@ -200,7 +200,7 @@ impl Cluster {
         })
     }
 
-    fn skip_source_producer_ids(&mut self, first: i64) -> Result<(), Refusal> {
+    fn skip_source_producer_ids(&mut self, first: i64) -> Result<(), Rejection> {
         if self.first_mirror_producer_id == 0 {
             self.next_producer_id = self.next_producer_id.max(first);
             let change = ConfigChange {
@@ -213,24 +213,24 @@ impl Cluster {
         Ok(())
     }
 
-    fn delete_mirror(&mut self, name: &str) -> Result<Vec<Changed>, Refusal> {
+    fn delete_mirror(&mut self, name: &str) -> Result<Vec<Changed>, Rejection> {
         let is_unpromoted = |(_, it): &(_, MirrorState)| it.stage != MirrorStage::Promoted;
         if let Some((topic, _)) = self.mirror_topics(name).find(is_unpromoted) {
             let message = format!(
                 "mirror `{name}` has topics that are not promoted, such as `{}`; promote them, or pause the mirror and delete them",
                 topic.name
             );
-            return refuse(ErrorCode::PolicyViolation, message);
+            return reject(ErrorCode::PolicyViolation, message);
         }
         self.replace_named_configs(owner_of(name), Vec::new());
         Ok(vec![Changed::NamedConfigs(owner_of(name))])
     }
 
-    fn adopt_as_mirror(&mut self, id: TopicId, state: &str) -> Result<Vec<Changed>, Refusal> {
+    fn adopt_as_mirror(&mut self, id: TopicId, state: &str) -> Result<Vec<Changed>, Rejection> {
         let Some(topic) = self.topic(id) else {
             return unknown(id);
         };
-        topic.refuse_read_only()?;
+        topic.reject_read_only()?;
         let next_epoch = topic.next_leader_epoch();
         self.replace_state(id, state.to_owned());
         let first_epoch = self.unsealed(id)?.first_epoch;
@@ -263,15 +263,15 @@ impl Cluster {
     }
 
     /// Returns the state of a topic that follows an existing mirror.
-    fn unsealed(&self, id: TopicId) -> Result<MirrorState, Refusal> {
+    fn unsealed(&self, id: TopicId) -> Result<MirrorState, Rejection> {
         let state = self.topic(id).and_then(ClusterTopic::mirror);
         match state.filter(|it| !it.stage.is_sealed() && !self.mirror(&it.mirror).is_empty()) {
             Some(state) if state.first_epoch <= MAX_FIRST_EPOCH => Ok(state),
-            Some(_) => refuse(
+            Some(_) => reject(
                 ErrorCode::InvalidRequest,
                 "the source's leader epochs are too large",
             ),
-            None => refuse(ErrorCode::InvalidRequest, "the topic follows no mirror"),
+            None => reject(ErrorCode::InvalidRequest, "the topic follows no mirror"),
         }
     }
 
@@ -316,13 +316,16 @@ impl ClusterTopic {
     }
 
     /// Rejects a client's change of a setting that the source decides.
-    pub(super) fn refuse_mirrored_settings(&self, changes: &[ConfigChange]) -> Result<(), Refusal> {
+    pub(super) fn reject_mirrored_settings(
+        &self,
+        changes: &[ConfigChange],
+    ) -> Result<(), Rejection> {
         let is_mirrored = |it: &&ConfigChange| {
             MIRRORED_SETTINGS.contains(&it.name.as_str())
                 && self.override_of(&it.name) != it.value.as_deref()
         };
         match self.mirror_stage().and(changes.iter().find(is_mirrored)) {
-            Some(change) => refuse(
+            Some(change) => reject(
                 ErrorCode::PolicyViolation,
                 format!(
                     "topic `{}` is a mirror; change {} at its source",

@@ -7,7 +7,7 @@
 //! that every broker computed.
 //!
 //! Policy decisions are made outside `apply` and arrive as commands that state the outcome: replica
-//! placement ([`place`](Cluster::place)), lease expiry ([`Leases`]), leader balancing
+//! placement ([`placement`](Cluster::place)), lease expiry ([`Leases`]), leader balancing
 //! ([`Cluster::unbalanced_leaders`]), voter selection ([`Voters`]) and validation of settings
 //! ([`Cluster::plan`]). `apply` checks only that the outcome is valid for the current state, so
 //! versions with different policies can run side by side. The behavior of `apply` itself is fixed
@@ -40,7 +40,6 @@
 
 mod access;
 mod alter;
-mod answer;
 mod balance;
 pub mod balancer;
 mod broker;
@@ -48,6 +47,7 @@ mod command;
 mod companions;
 mod configs;
 mod cordoned_directories;
+mod counts;
 mod difference;
 mod disk_faults;
 mod disk_health;
@@ -60,16 +60,16 @@ mod mirrors;
 mod partition;
 mod peer;
 mod pins;
-mod place;
+mod placement;
 mod plan;
 mod reassign;
 mod remote_topics;
 mod removals;
 mod replica_faults;
+mod response;
 mod shard_counts;
 mod snapshot;
 mod survivor;
-mod tally;
 mod tiered_topics;
 mod tokens;
 mod topics;
@@ -80,7 +80,6 @@ pub use access::{
     MAX_USERS, Operation, PatternFilter, PatternType, Permission, QuotaAmount, QuotaChange,
     QuotaEntity, QuotaValue, ResourceType, ScramCredential, ScramMechanism, UserCredential,
 };
-pub use answer::{Applied, Changed, CommandResult, PartitionOutcome};
 pub use balance::LeaderMove;
 pub use broker::{Broker, BrokerState, Endpoint, FeatureRange, NO_LOGS, Registration};
 pub use command::{
@@ -89,17 +88,18 @@ pub use command::{
 };
 pub use disk_faults::DiskFault;
 pub use disk_health::{DiskHealth, DiskReport, HUNG_MS};
-pub use founding::{CLAIM_LEN, FOUNDING_SETTING, Founding, FoundingClaim, MetadataSummary};
+pub use founding::{CLAIM_LEN, FOUNDING_SETTING, FoundingClaim, FoundingId, MetadataSummary};
 pub use leases::{Heartbeat, LeaseEffect, LeaseInput, LeaseSettings, Leases};
 pub use mirrors::MirrorChange;
 pub use partition::{ClusterTopic, LeaderRecovery, Partition, PartitionFault};
 pub use peer::{
-    Introduction, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerAnswer, PeerCodecError,
-    PeerCondition, PeerRequest,
+    Introduction, MAX_PEER_ADDRESSES, MetadataChange, PeerAddress, PeerCodecError, PeerCondition,
+    PeerRequest, PeerResponse,
 };
 pub use plan::ClusterRequest;
 pub use remote_topics::{DeletedTopic, DeletionStage, RemoteChange};
 pub use replica_faults::{ReplicaFault, ReplicaReport};
+pub use response::{Applied, Changed, CommandResult, PartitionOutcome};
 pub use snapshot::ClusterSnapshotError;
 pub use survivor::FORMER_FOUNDINGS_SETTING;
 pub use tokens::{DelegationToken, TokenChange};
@@ -112,10 +112,10 @@ use millrace_model::{
     BrokerId, ClusterId, ErrorCode, LogId, ProducerId, SharedMap, TopicId, TopicsImage,
 };
 
-use crate::metadata::{Override, Refusal};
+use crate::metadata::{Override, Rejection};
 use crate::quorum::Index;
 use access::Access;
-use tally::Tally;
+use counts::ClusterCounts;
 
 /// The feature levels that this version of Millrace supports.
 pub const FEATURE_LEVELS: FeatureRange = FeatureRange {
@@ -201,7 +201,7 @@ pub struct Cluster {
     names: TopicsImage,
     deleted: SharedMap<TopicId, DeletedTopic>,
     removals: removals::Removals,
-    tally: Tally,
+    counts: ClusterCounts,
     replica_faults: replica_faults::ReplicaFaults,
     configs: Arc<BTreeMap<ConfigOwner, Vec<Override>>>,
     named_configs: SharedMap<NamedOwner, Vec<Override>>,
@@ -222,14 +222,14 @@ impl Cluster {
     ///
     /// # Panics
     /// If `index` is not greater than that of the previous command.
-    pub fn apply(&mut self, index: Index, command: &Command) -> Result<Applied, Refusal> {
+    pub fn apply(&mut self, index: Index, command: &Command) -> Result<Applied, Rejection> {
         assert!(
             index > self.applied,
             "commands must be applied once and in order"
         );
         self.applied = index;
         if self.id.is_none() && !matches!(command, Command::CreateCluster { .. }) {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 "the cluster has not been created yet",
             );
@@ -436,6 +436,6 @@ impl Cluster {
     }
 }
 
-fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::new(code, message))
+fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejection> {
+    Err(Rejection::new(code, message))
 }

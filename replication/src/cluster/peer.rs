@@ -13,11 +13,11 @@ use super::{
     Acl, ClusterRequest, Command, CommandResult, DiskReport, Heartbeat, MetadataSummary, Partition,
     PartitionOutcome, VoterChange,
 };
-use crate::metadata::{MAX_BROKERS, PrefixError, Refusal, decode, encode};
+use crate::metadata::{MAX_BROKERS, PrefixError, Rejection, decode, encode};
 use crate::quorum::{Index, QuorumReport};
 
 const REQUEST_MAGIC: [u8; 4] = *b"MRCA";
-const ANSWER_MAGIC: [u8; 4] = *b"MRCB";
+const RESPONSE_MAGIC: [u8; 4] = *b"MRCB";
 const VERSION: u16 = 1;
 
 /// Maximum number of brokers in an introduction, which equals the broker limit.
@@ -94,13 +94,13 @@ pub enum PeerRequest {
 
 /// A controller's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PeerAnswer {
+pub enum PeerResponse {
     /// The outcome of a change.
     Outcome {
         /// The log index from which the change is visible.
         at: Index,
         /// The result, or the reason for the rejection.
-        outcome: Result<CommandResult, Refusal>,
+        outcome: Result<CommandResult, Rejection>,
     },
     /// The response to a heartbeat.
     Heartbeat {
@@ -158,7 +158,7 @@ enum RequestBody {
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-enum AnswerBody {
+enum ResponseBody {
     Done {
         at: u64,
     },
@@ -256,7 +256,7 @@ impl PeerRequest {
     }
 }
 
-impl PeerAnswer {
+impl PeerResponse {
     /// Encodes the response.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -266,21 +266,21 @@ impl PeerAnswer {
                 code,
                 fenced,
                 may_stop,
-            } => AnswerBody::Heartbeat {
+            } => ResponseBody::Heartbeat {
                 code: code as i16,
                 fenced,
                 may_stop,
             },
-            Self::Status(report) => AnswerBody::Status(Box::new(report)),
+            Self::Status(report) => ResponseBody::Status(Box::new(report)),
             Self::Introduction(Introduction { leader, brokers }) => {
-                AnswerBody::Introduction { leader, brokers }
+                ResponseBody::Introduction { leader, brokers }
             }
-            Self::Compared(summary) => AnswerBody::Compared(Box::new(summary)),
-            Self::Condition(condition) => AnswerBody::Condition(Box::new(condition)),
-            Self::Load(report) => AnswerBody::Load(Box::new(report)),
+            Self::Compared(summary) => ResponseBody::Compared(Box::new(summary)),
+            Self::Condition(condition) => ResponseBody::Condition(Box::new(condition)),
+            Self::Load(report) => ResponseBody::Load(Box::new(report)),
         };
         let body = rkyv::to_bytes::<rancor::Error>(&body).expect("memory is the only limit");
-        encode(ANSWER_MAGIC, VERSION, &body)
+        encode(RESPONSE_MAGIC, VERSION, &body)
     }
 
     /// Decodes a response.
@@ -288,15 +288,15 @@ impl PeerAnswer {
     /// # Errors
     /// The bytes have the wrong magic, are damaged, or have a later version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PeerCodecError> {
-        let body = decode(ANSWER_MAGIC, VERSION, bytes)?;
-        let body = rkyv::from_bytes::<AnswerBody, rancor::Error>(&body)?;
+        let body = decode(RESPONSE_MAGIC, VERSION, bytes)?;
+        let body = rkyv::from_bytes::<ResponseBody, rancor::Error>(&body)?;
         let (at, outcome) = match body {
-            AnswerBody::Done { at } => (at, Ok(CommandResult::Done)),
-            AnswerBody::Registered { at, epoch } => (at, Ok(CommandResult::Registered(epoch))),
-            AnswerBody::ProducerIds { at, first, count } => {
+            ResponseBody::Done { at } => (at, Ok(CommandResult::Done)),
+            ResponseBody::Registered { at, epoch } => (at, Ok(CommandResult::Registered(epoch))),
+            ResponseBody::ProducerIds { at, first, count } => {
                 (at, Ok(CommandResult::ProducerIds { first, count }))
             }
-            AnswerBody::Partitions { at, outcomes } => {
+            ResponseBody::Partitions { at, outcomes } => {
                 let outcome = |(code, partition)| PartitionOutcome {
                     code: ErrorCode::from_i16(code),
                     partition,
@@ -304,10 +304,10 @@ impl PeerAnswer {
                 let outcomes = outcomes.into_iter().map(outcome).collect();
                 (at, Ok(CommandResult::Partitions(outcomes)))
             }
-            AnswerBody::Refused { at, code, message } => {
-                (at, Err(Refusal::new(ErrorCode::from_i16(code), message)))
+            ResponseBody::Refused { at, code, message } => {
+                (at, Err(Rejection::new(ErrorCode::from_i16(code), message)))
             }
-            AnswerBody::Heartbeat {
+            ResponseBody::Heartbeat {
                 code,
                 fenced,
                 may_stop,
@@ -318,38 +318,38 @@ impl PeerAnswer {
                     may_stop,
                 });
             }
-            AnswerBody::Status(report) => return Ok(Self::Status(*report)),
-            AnswerBody::Introduction {
+            ResponseBody::Status(report) => return Ok(Self::Status(*report)),
+            ResponseBody::Introduction {
                 leader,
                 mut brokers,
             } => {
                 brokers.truncate(MAX_PEER_ADDRESSES);
                 return Ok(Self::Introduction(Introduction { leader, brokers }));
             }
-            AnswerBody::Compared(summary) => return Ok(Self::Compared(*summary)),
-            AnswerBody::Condition(condition) => return Ok(Self::Condition(*condition)),
-            AnswerBody::Load(report) => return Ok(Self::Load(*report)),
-            AnswerBody::AclsRemoved { at, acls } => (at, Ok(CommandResult::AclsRemoved(acls))),
+            ResponseBody::Compared(summary) => return Ok(Self::Compared(*summary)),
+            ResponseBody::Condition(condition) => return Ok(Self::Condition(*condition)),
+            ResponseBody::Load(report) => return Ok(Self::Load(*report)),
+            ResponseBody::AclsRemoved { at, acls } => (at, Ok(CommandResult::AclsRemoved(acls))),
         };
         let at = Index(at);
         Ok(Self::Outcome { at, outcome })
     }
 }
 
-fn body_of(at: u64, outcome: Result<CommandResult, Refusal>) -> AnswerBody {
+fn body_of(at: u64, outcome: Result<CommandResult, Rejection>) -> ResponseBody {
     match outcome {
-        Ok(CommandResult::Done) => AnswerBody::Done { at },
-        Ok(CommandResult::Registered(epoch)) => AnswerBody::Registered { at, epoch },
+        Ok(CommandResult::Done) => ResponseBody::Done { at },
+        Ok(CommandResult::Registered(epoch)) => ResponseBody::Registered { at, epoch },
         Ok(CommandResult::ProducerIds { first, count }) => {
-            AnswerBody::ProducerIds { at, first, count }
+            ResponseBody::ProducerIds { at, first, count }
         }
         Ok(CommandResult::Partitions(outcomes)) => {
             let outcome = |it: PartitionOutcome| (it.code as i16, it.partition);
             let outcomes = outcomes.into_iter().map(outcome).collect();
-            AnswerBody::Partitions { at, outcomes }
+            ResponseBody::Partitions { at, outcomes }
         }
-        Ok(CommandResult::AclsRemoved(acls)) => AnswerBody::AclsRemoved { at, acls },
-        Err(Refusal { code, message }) => AnswerBody::Refused {
+        Ok(CommandResult::AclsRemoved(acls)) => ResponseBody::AclsRemoved { at, acls },
+        Err(Rejection { code, message }) => ResponseBody::Refused {
             at,
             code: code as i16,
             message,
@@ -377,7 +377,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use millrace_model::{IncarnationId, TopicId};
 
-    use super::super::{Cluster, Founding, FoundingClaim};
+    use super::super::{Cluster, FoundingClaim, FoundingId};
     use super::*;
     use crate::quorum::MemberReport;
 
@@ -422,15 +422,15 @@ mod tests {
     }
 
     fn summary() -> MetadataSummary {
-        let founding = Founding::by(IncarnationId([5; 16]));
+        let founding_id = FoundingId::by(IncarnationId([5; 16]));
         let claim = FoundingClaim {
-            founding: Some(founding),
+            founding: Some(founding_id),
             is_committed: true,
         };
         Cluster::default().summary(claim, Some(BrokerId(1)))
     }
 
-    fn answers() -> Vec<PeerAnswer> {
+    fn responses() -> Vec<PeerResponse> {
         let outcomes = vec![
             PartitionOutcome {
                 code: ErrorCode::None,
@@ -449,13 +449,13 @@ mod tests {
                 count: 1000,
             }),
             Ok(CommandResult::Partitions(outcomes)),
-            Err(Refusal::new(ErrorCode::TopicAlreadyExists, "it exists")),
+            Err(Rejection::new(ErrorCode::TopicAlreadyExists, "it exists")),
         ];
-        let responses = outcomes.into_iter().map(|outcome| PeerAnswer::Outcome {
+        let responses = outcomes.into_iter().map(|outcome| PeerResponse::Outcome {
             at: Index(5),
             outcome,
         });
-        let beat = PeerAnswer::Heartbeat {
+        let beat = PeerResponse::Heartbeat {
             code: ErrorCode::StaleBrokerEpoch,
             fenced: true,
             may_stop: false,
@@ -467,13 +467,13 @@ mod tests {
             is_caught_up: votes,
             silent_ms: 12,
         };
-        let report = PeerAnswer::Status(QuorumReport {
+        let report = PeerResponse::Status(QuorumReport {
             leader: BrokerId(1),
             term: 3,
             commit: 9,
             members: vec![member(1, true), member(2, false)],
         });
-        let introduction = PeerAnswer::Introduction(Introduction {
+        let introduction = PeerResponse::Introduction(Introduction {
             leader: Some(BrokerId(2)),
             brokers: vec![PeerAddress {
                 broker: BrokerId(2),
@@ -482,8 +482,8 @@ mod tests {
                 shards: 4,
             }],
         });
-        let compared = PeerAnswer::Compared(summary());
-        let condition = PeerAnswer::Condition(PeerCondition {
+        let compared = PeerResponse::Compared(summary());
+        let condition = PeerResponse::Condition(PeerCondition {
             disk: DiskReport::default(),
             applied: 9,
             is_requester_fenced: true,
@@ -498,10 +498,10 @@ mod tests {
         for request in requests() {
             let bytes = request.to_bytes();
             assert_eq!(PeerRequest::from_bytes(&bytes), Ok(request));
-            assert_eq!(PeerAnswer::from_bytes(&bytes), Err(PeerCodecError::Magic));
+            assert_eq!(PeerResponse::from_bytes(&bytes), Err(PeerCodecError::Magic));
         }
-        for answer in answers() {
-            assert_eq!(PeerAnswer::from_bytes(&answer.to_bytes()), Ok(answer));
+        for response in responses() {
+            assert_eq!(PeerResponse::from_bytes(&response.to_bytes()), Ok(response));
         }
     }
 
@@ -509,8 +509,8 @@ mod tests {
     fn arbitrary_bytes_never_panic() {
         let mut random = fastrand::Rng::with_seed(3);
         let requests = requests().into_iter().map(|it| it.to_bytes());
-        let answers = answers().into_iter().map(|it| it.to_bytes());
-        for bytes in requests.chain(answers) {
+        let responses = responses().into_iter().map(|it| it.to_bytes());
+        for bytes in requests.chain(responses) {
             for _ in 0..2_000 {
                 let mut hostile = bytes.clone();
                 for _ in 0..random.usize(1..4) {
@@ -519,7 +519,7 @@ mod tests {
                 }
                 hostile.truncate(random.usize(0..=hostile.len()));
                 let _ = PeerRequest::from_bytes(&hostile);
-                let _ = PeerAnswer::from_bytes(&hostile);
+                let _ = PeerResponse::from_bytes(&hostile);
             }
         }
         let mut later = requests_of_a_later_version();

@@ -3,7 +3,7 @@
 //! Everything that depends on the broker's version is decided here, before the command is built:
 //! valid names, valid settings and replica placement. The command can still be rejected when it is
 //! applied, because the state has changed or by a check that all versions share. To validate a
-//! request without executing it, [`Cluster::rehearse`] therefore applies it to a copy.
+//! request without executing it, [`Cluster::dry_run`] therefore applies it to a copy.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use super::configs::canonical_changes;
 use super::topics::count_of;
 use super::{
     Acl, AclFilter, Cluster, ClusterTopic, Command, ConfigOwner, CredentialChange, NamedOwner,
-    NewTopic, QUEUES, QuotaChange, QuotaEntity, refuse,
+    NewTopic, QUEUES, QuotaChange, QuotaEntity, reject,
 };
-use crate::metadata::{Override, Refusal, merge_overrides, refuse_internal};
+use crate::metadata::{Override, Rejection, merge_overrides, reject_internal};
 
 /// A request from a client or from the broker itself.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -118,7 +118,7 @@ impl Cluster {
     /// # Errors
     /// A name or setting is invalid, a limit is exceeded, or a resource already exists or does not
     /// exist.
-    pub fn plan(&self, request: ClusterRequest) -> Result<Command, Refusal> {
+    pub fn plan(&self, request: ClusterRequest) -> Result<Command, Rejection> {
         self.plan_avoiding(request, &BTreeSet::new())
     }
 
@@ -130,7 +130,7 @@ impl Cluster {
         &self,
         request: ClusterRequest,
         nearly_full: &BTreeSet<BrokerId>,
-    ) -> Result<Command, Refusal> {
+    ) -> Result<Command, Rejection> {
         self.check_policy(&request)?;
         match request {
             ClusterRequest::CreateTopic {
@@ -160,7 +160,7 @@ impl Cluster {
                 self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::DeleteTopic { name } => {
-                refuse_internal(&name)?;
+                reject_internal(&name)?;
                 let id = self.named(&name)?.id;
                 Ok(Command::DeleteTopic { id })
             }
@@ -173,7 +173,7 @@ impl Cluster {
                 let topic = self.named(&name)?;
                 self.merged(&topic.overrides, changes.clone())?;
                 let changes = canonical_changes(changes)?;
-                topic.refuse_mirrored_settings(&changes)?;
+                topic.reject_mirrored_settings(&changes)?;
                 let owner = ConfigOwner::Topic(topic.id);
                 Ok(Command::AlterConfigs { owner, changes })
             }
@@ -195,11 +195,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of [`Self::plan`] and [`Self::apply`].
-    pub fn rehearse(&self, request: ClusterRequest) -> Result<(), Refusal> {
+    pub fn dry_run(&self, request: ClusterRequest) -> Result<(), Rejection> {
         if self.feature_level < QUEUES && request.creates_companions() {
             let mut raised = self.clone();
             raised.set_feature_level(QUEUES)?;
-            return raised.rehearse(request);
+            return raised.dry_run(request);
         }
         // Cloning is cheap because unchanged parts are shared.
         let mut copy = self.clone();
@@ -217,32 +217,32 @@ impl Cluster {
     ///
     /// # Errors
     /// The name is invalid or taken, or differs from another only in dots and underscores.
-    pub fn check_new_name(&self, name: &str) -> Result<(), Refusal> {
+    pub fn check_new_name(&self, name: &str) -> Result<(), Rejection> {
         self.check_name(name, false)
     }
 
-    fn check_name(&self, name: &str, internal: bool) -> Result<(), Refusal> {
+    fn check_name(&self, name: &str, internal: bool) -> Result<(), Rejection> {
         match internal {
             true if is_internal_topic(name) => {}
             true => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidTopicException,
                     format!("`{name}` is not an internal topic"),
                 );
             }
-            false => refuse_internal(name)?,
+            false => reject_internal(name)?,
         }
         if !internal && let Err(error) = TopicName::parse(name) {
-            return refuse(ErrorCode::InvalidTopicException, error.to_string());
+            return reject(ErrorCode::InvalidTopicException, error.to_string());
         }
         if self.topic_named(name).is_some() {
-            return refuse(
+            return reject(
                 ErrorCode::TopicAlreadyExists,
                 format!("topic `{name}` exists"),
             );
         }
-        match self.tally.colliding(name) {
-            Some(other) if !internal => refuse(
+        match self.counts.colliding(name) {
+            Some(other) if !internal => reject(
                 ErrorCode::InvalidTopicException,
                 format!(
                     "topic `{name}` collides with `{other}`: names that differ only in . and _ have the same metric name"
@@ -258,13 +258,13 @@ impl Cluster {
         total: u32,
         assignments: Option<Vec<Vec<BrokerId>>>,
         nearly_full: &BTreeSet<BrokerId>,
-    ) -> Result<Command, Refusal> {
-        refuse_internal(name)?;
+    ) -> Result<Command, Rejection> {
+        reject_internal(name)?;
         let topic = self.named(name)?;
-        topic.refuse_read_only()?;
+        topic.reject_read_only()?;
         let present = topic.partition_count();
         if total <= present {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidPartitions,
                 format!(
                     "topic `{name}` has {present} partitions, and the count can only be increased"
@@ -275,7 +275,7 @@ impl Cluster {
         self.check_room(more, present)?;
         let assignments = match assignments {
             Some(chosen) if chosen.len() as u64 != u64::from(more) => {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
                         "replicas are assigned for {} partitions, but {more} are being added",
@@ -302,9 +302,9 @@ impl Cluster {
         })
     }
 
-    fn named(&self, name: &str) -> Result<&ClusterTopic, Refusal> {
+    fn named(&self, name: &str) -> Result<&ClusterTopic, Rejection> {
         let none = || {
-            Refusal::new(
+            Rejection::new(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no topic `{name}`"),
             )
@@ -318,7 +318,7 @@ impl Cluster {
         id: TopicId,
         assignments: Vec<Vec<BrokerId>>,
         overrides: Vec<(String, String)>,
-    ) -> Result<Command, Refusal> {
+    ) -> Result<Command, Rejection> {
         let set = overrides.into_iter();
         let set = set.map(|(name, value)| (name, Some(value)));
         let overrides = self.merged(&[], set.collect())?;
@@ -336,7 +336,7 @@ impl Cluster {
         &self,
         present: &[Override],
         changes: Vec<(String, Option<String>)>,
-    ) -> Result<Vec<Override>, Refusal> {
+    ) -> Result<Vec<Override>, Rejection> {
         let merged = merge_overrides(present, changes)?;
         self.check_overrides(present, &merged)?;
         Ok(merged)
@@ -395,8 +395,8 @@ mod tests {
         let mut state = cluster();
         let before = state.clone();
         let rehearsed = |state: &Cluster, request| {
-            let refused = state.rehearse(request);
-            refused.map_err(|refusal| refusal.code)
+            let rejected = state.dry_run(request);
+            rejected.map_err(|rejection| rejection.code)
         };
         let unknown = Err(ErrorCode::InvalidReplicaAssignment);
         assert_eq!(rehearsed(&state, assigned("t", &[9])), unknown);
@@ -417,7 +417,11 @@ mod tests {
             let command = state.plan(assigned(name, &[1])).unwrap();
             state.apply(state.applied().next(), &command).unwrap();
         }
-        let code = |name: &str| state.check_new_name(name).map_err(|refusal| refusal.code);
+        let code = |name: &str| {
+            state
+                .check_new_name(name)
+                .map_err(|rejection| rejection.code)
+        };
         for name in ["a_b.c", "a.b.c", "a_b_c_", "bad name!", ""] {
             assert_eq!(code(name), Err(ErrorCode::InvalidTopicException), "{name}");
         }

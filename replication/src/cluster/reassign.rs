@@ -8,17 +8,17 @@ use millrace_model::{BrokerId, ErrorCode, LogId};
 
 use super::elect::ElectionPolicy;
 use super::partition::{among, without};
-use super::{Applied, Cluster, Partition, refuse};
-use crate::metadata::Refusal;
+use super::{Applied, Cluster, Partition, reject};
+use crate::metadata::Rejection;
 
 impl Cluster {
     pub(super) fn reassign(
         &mut self,
         log: LogId,
         target: Option<&[BrokerId]>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         let Some(partition) = self.partition(log).cloned() else {
-            return refuse(
+            return reject(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no partition {log}"),
             );
@@ -31,7 +31,7 @@ impl Cluster {
             }
             None if partition.is_reassigning() => back(&partition),
             None => {
-                return refuse(
+                return reject(
                     ErrorCode::NoReassignmentInProgress,
                     format!("no reassignment of {} is in progress", self.title(log)),
                 );
@@ -40,7 +40,7 @@ impl Cluster {
         // A newly added replica must not count as in sync from an earlier assignment.
         let remaining = among(&next.in_sync, &next.replicas);
         if remaining.is_empty() && !partition.in_sync.is_empty() {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
                     "none of the remaining replicas of {} would be in sync",
@@ -65,11 +65,11 @@ impl Cluster {
         }
     }
 
-    fn check_cordons(&self, partition: &Partition, target: &[BrokerId]) -> Result<(), Refusal> {
+    fn check_cordons(&self, partition: &Partition, target: &[BrokerId]) -> Result<(), Rejection> {
         let is_cordoned = |broker: &BrokerId| self.broker(*broker).is_some_and(|it| it.cordoned);
         let added = without(target, &partition.replicas);
         match added.into_iter().find(is_cordoned) {
-            Some(broker) => refuse(
+            Some(broker) => reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("broker {broker} is cordoned and cannot be assigned new replicas"),
             ),

@@ -12,9 +12,9 @@ use millrace_model::{ErrorCode, LeaderEpoch, PartitionEpoch, ProducerId, TopicId
 use super::topics::unknown;
 use super::{
     Applied, Changed, Cluster, ClusterTopic, Command, LeaderRecovery, NewTopic, Partition,
-    TIERED_STORAGE, refuse,
+    TIERED_STORAGE, reject,
 };
-use crate::metadata::{Override, Refusal};
+use crate::metadata::{Override, Rejection};
 
 /// Each restore of a cluster starts a new range of this many producer IDs.
 const PRODUCER_IDS_PER_GENERATION: i64 = 1 << 40;
@@ -142,10 +142,10 @@ impl Cluster {
         self.deleted.insert(topic.id, deleted);
     }
 
-    pub(super) fn alter_remote(&mut self, change: &RemoteChange) -> Result<Applied, Refusal> {
+    pub(super) fn alter_remote(&mut self, change: &RemoteChange) -> Result<Applied, Rejection> {
         if self.feature_level < TIERED_STORAGE {
             let message = format!("tiered storage requires millrace.version={TIERED_STORAGE}");
-            return refuse(ErrorCode::UnsupportedVersion, message);
+            return reject(ErrorCode::UnsupportedVersion, message);
         }
         match change {
             RemoteChange::Advance {
@@ -156,7 +156,7 @@ impl Cluster {
             RemoteChange::Undelete(topic) => return self.undelete(topic),
             RemoteChange::Import { topic, .. } if self.deleted.contains_key(&topic.id) => {
                 let message = format!("topic {} was deleted in this cluster", topic.id);
-                return refuse(ErrorCode::InvalidRequest, message);
+                return reject(ErrorCode::InvalidRequest, message);
             }
             RemoteChange::Import { topic, epoch } => return self.create_from_store(topic, *epoch),
             RemoteChange::ImportDeleted(topic) => {
@@ -169,7 +169,7 @@ impl Cluster {
                     .ok()
                     .and_then(|it| it.checked_mul(PRODUCER_IDS_PER_GENERATION));
                 let Some(first) = first else {
-                    return refuse(ErrorCode::InvalidRequest, "no producer IDs are left");
+                    return reject(ErrorCode::InvalidRequest, "no producer IDs are left");
                 };
                 self.next_producer_id = self.next_producer_id.max(first);
             }
@@ -182,7 +182,7 @@ impl Cluster {
         id: TopicId,
         epoch: LeaderEpoch,
         stage: DeletionStage,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some(topic) = self.deleted.get_mut(&id).filter(|it| it.epoch == epoch) else {
             return unknown(id);
         };
@@ -193,13 +193,13 @@ impl Cluster {
         Ok(())
     }
 
-    fn undelete(&mut self, topic: &NewTopic) -> Result<Applied, Refusal> {
+    fn undelete(&mut self, topic: &NewTopic) -> Result<Applied, Rejection> {
         let Some(deleted) = self.deleted_topic(topic.id) else {
             return unknown(topic.id);
         };
         if deleted.stage >= DeletionStage::Purging {
             let message = format!("topic `{}` is being purged", deleted.name);
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
         let epoch = LeaderEpoch(deleted.epoch.0.saturating_add(1));
         let applied = self.create_from_store(topic, epoch)?;
@@ -212,7 +212,7 @@ impl Cluster {
         &mut self,
         new: &NewTopic,
         epoch: LeaderEpoch,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         let applied = self.create_topic(new)?;
         let topic = Arc::clone(&self.topics[&new.id]);
         for (log, partition) in topic.logs() {
@@ -237,17 +237,17 @@ impl ClusterTopic {
     ///
     /// # Errors
     /// `POLICY_VIOLATION` if the topic is read from another cluster's store, or is a mirror.
-    pub fn refuse_read_only(&self) -> Result<(), Refusal> {
-        let why = match (self.remote_source(), self.mirror_stage()) {
+    pub fn reject_read_only(&self) -> Result<(), Rejection> {
+        let reason = match (self.remote_source(), self.mirror_stage()) {
             (Some(source), _) => format!("it is read from the store `{source}`"),
             (None, Some(_)) => "it is a mirror that has not been promoted".to_owned(),
             (None, None) => return Ok(()),
         };
-        let message = format!("topic `{}` is read-only, because {why}", self.name);
-        refuse(ErrorCode::PolicyViolation, message)
+        let message = format!("topic `{}` is read-only, because {reason}", self.name);
+        reject(ErrorCode::PolicyViolation, message)
     }
 
-    /// Returns whether [`Self::refuse_read_only`] fails.
+    /// Returns whether [`Self::reject_read_only`] fails.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.remote_source().is_some() || self.mirror_stage().is_some()

@@ -14,8 +14,8 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 
 use super::elect::ElectionPolicy;
 use super::partition::without;
-use super::{Applied, Changed, Cluster, TIERED_STORAGE, refuse};
-use crate::metadata::Refusal;
+use super::{Applied, Changed, Cluster, TIERED_STORAGE, reject};
+use crate::metadata::Rejection;
 use crate::planted::{Planted, is_planted};
 
 /// The faults of replicas, by broker and partition.
@@ -91,11 +91,11 @@ impl Cluster {
         epoch: BrokerEpoch,
         report: ReplicaReport,
         partitions: &[LogId],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
         if self.feature_level < TIERED_STORAGE {
             let message = format!("offline replicas require millrace.version={TIERED_STORAGE}");
-            return refuse(ErrorCode::UnsupportedVersion, message);
+            return reject(ErrorCode::UnsupportedVersion, message);
         }
         let mut changes = vec![Changed::BrokerConfigs(Some(broker))];
         for &log in partitions {

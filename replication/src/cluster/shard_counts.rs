@@ -3,7 +3,7 @@
 use millrace_model::{LogId, ShardCount};
 
 use super::Broker;
-use super::place::SCALE;
+use super::placement::SCALE;
 
 /// The number of one topic's partitions on each shard of a broker.
 #[derive(Clone, Debug)]

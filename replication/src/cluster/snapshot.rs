@@ -224,7 +224,7 @@ impl Cluster {
             feature_level: image.feature_level,
             applied: Index(image.applied),
             next_producer_id: image.next_producer_id,
-            access: Access::from_image(access).map_err(|refusal| damaged(refusal.message))?,
+            access: Access::from_image(access).map_err(|rejection| damaged(rejection.message))?,
             replica_faults: Arc::new(replica_faults.into_iter().collect()),
             removals: Removals::from_section(&bytes[PREFIX_LEN..])
                 .ok_or_else(|| damaged("the list of removals is cut"))?,
@@ -238,14 +238,14 @@ impl Cluster {
         }
         state.configs = Arc::new(configs);
         for NamedConfigs { owner, overrides } in named {
-            check_owner(&owner).map_err(|refusal| damaged(refusal.message))?;
+            check_owner(&owner).map_err(|rejection| damaged(rejection.message))?;
             state.check_stored(&overrides)?;
             state.replace_named_configs(owner, overrides);
         }
         for token in tokens {
             state
                 .insert_token(token)
-                .map_err(|refusal| damaged(refusal.message))?;
+                .map_err(|rejection| damaged(rejection.message))?;
         }
         if companions.len() != image.topics.len() {
             return Err(damaged("the companion logs do not match the topics"));
@@ -324,7 +324,7 @@ impl Cluster {
     /// [`LARGE_METADATA`].
     fn check_stored(&self, overrides: &[Override]) -> Result<(), ClusterSnapshotError> {
         let checked = self.check_overrides(overrides, overrides);
-        checked.map_err(|refusal| damaged(refusal.message))
+        checked.map_err(|rejection| damaged(rejection.message))
     }
 
     fn unknown_among(&self, replicas: &[BrokerId]) -> Option<BrokerId> {

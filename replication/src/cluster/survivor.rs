@@ -9,10 +9,10 @@ use millrace_model::{BrokerId, LeaderEpoch, LogId};
 
 use super::removals::Removals;
 use super::{
-    Cluster, Command, ConfigChange, ConfigOwner, FOUNDING_SETTING, Founding, LeaderRecovery,
+    Cluster, Command, ConfigChange, ConfigOwner, FOUNDING_SETTING, FoundingId, LeaderRecovery,
     NewTopic, Partition,
 };
-use crate::metadata::Refusal;
+use crate::metadata::Rejection;
 use crate::quorum::Index;
 
 const SKIPPED_INDEXES: u64 = 1 << 24;
@@ -28,11 +28,11 @@ const MAX_FORMER_FOUNDINGS: usize = 16;
 impl Cluster {
     /// Returns the founding IDs that [`Self::refound`] has replaced, the latest first.
     #[must_use]
-    pub fn former_foundings(&self) -> Vec<Founding> {
+    pub fn former_founding_ids(&self) -> Vec<FoundingId> {
         let settings = self.configs(ConfigOwner::AllBrokers).iter();
         let lists = settings.filter(|it| it.name == FORMER_FOUNDINGS_SETTING);
         let ids = lists.flat_map(|it| it.value.split(','));
-        ids.filter_map(Founding::parse).collect()
+        ids.filter_map(FoundingId::parse).collect()
     }
 
     /// Fences all brokers and replaces the founding ID, so that brokers with the former metadata
@@ -40,12 +40,19 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster was never founded.
-    pub fn refound(&mut self, survivor: BrokerId, founding: Founding) -> Result<(), Refusal> {
+    pub fn refound(
+        &mut self,
+        survivor: BrokerId,
+        founding_id: FoundingId,
+    ) -> Result<(), Rejection> {
         self.applied = Index(self.applied.0 + SKIPPED_INDEXES);
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
         // A log that was about to be removed may now be the last copy.
         self.removals = Removals::default();
-        let former = self.founding().into_iter().chain(self.former_foundings());
+        let former = self
+            .founding_id()
+            .into_iter()
+            .chain(self.former_founding_ids());
         let former = Vec::from_iter(former.take(MAX_FORMER_FOUNDINGS).map(|it| it.to_string()));
         if let Some(settings) = Arc::make_mut(&mut self.configs).get_mut(&ConfigOwner::AllBrokers) {
             settings.retain(|it| it.name != FOUNDING_SETTING);
@@ -58,7 +65,7 @@ impl Cluster {
             }],
         };
         self.apply(self.applied.next(), &record_former)?;
-        self.apply(self.applied.next(), &Command::name_founding(founding))?;
+        self.apply(self.applied.next(), &Command::name_founding(founding_id))?;
         let logs = self.topics().flat_map(|topic| topic.logs());
         let before: Vec<(LogId, Partition)> = logs.map(|(log, it)| (log, it.clone())).collect();
         let brokers: Vec<_> = self.brokers().map(|it| (it.id, it.epoch)).collect();
@@ -96,7 +103,7 @@ impl Cluster {
         topic: NewTopic,
         epoch: LeaderEpoch,
         next_producer_id: i64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.create_topic(&topic)?;
         self.next_producer_id = self.next_producer_id.max(next_producer_id);
         let created = self

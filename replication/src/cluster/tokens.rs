@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use millrace_model::{ErrorCode, SharedMap};
 
-use super::{Applied, Changed, Cluster, QUEUES, refuse};
-use crate::metadata::Refusal;
+use super::{Applied, Changed, Cluster, QUEUES, reject};
+use crate::metadata::Rejection;
 
 /// Maximum number of tokens, which take a few MB in each snapshot.
 const MAX_TOKENS: usize = 10_000;
@@ -90,7 +90,7 @@ impl DelegationToken {
     ///
     /// # Errors
     /// `INVALID_REQUEST` if a name is empty or a limit is exceeded.
-    pub fn check(&self) -> Result<(), Refusal> {
+    pub fn check(&self) -> Result<(), Rejection> {
         let texts = || self.users().chain([self.id.as_str()]);
         if self.renewers.len() > MAX_RENEWERS
             || texts().any(str::is_empty)
@@ -99,7 +99,7 @@ impl DelegationToken {
             let message = format!(
                 "a delegation token may have at most {MAX_RENEWERS} renewers, {MAX_TEXT_LEN} bytes of names and no empty name"
             );
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
         Ok(())
     }
@@ -117,10 +117,10 @@ impl Cluster {
         self.tokens.get(id).map(|token| &**token)
     }
 
-    pub(super) fn alter_token(&mut self, change: &TokenChange) -> Result<Applied, Refusal> {
+    pub(super) fn alter_token(&mut self, change: &TokenChange) -> Result<Applied, Rejection> {
         if self.feature_level < QUEUES {
             let message = format!("delegation tokens need feature level {QUEUES}");
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
         match change {
             TokenChange::Create(token) if self.token(&token.id).is_some() => {}
@@ -131,13 +131,13 @@ impl Cluster {
                 expiry_ms,
             } => {
                 let Some(token) = self.tokens.get_mut(id.as_str()) else {
-                    return refuse(
+                    return reject(
                         ErrorCode::DelegationTokenNotFound,
                         "the token does not exist",
                     );
                 };
                 if token.has_expired(*now_ms) && token.expiry_ms != *expiry_ms {
-                    return refuse(ErrorCode::DelegationTokenExpired, "the token has expired");
+                    return reject(ErrorCode::DelegationTokenExpired, "the token has expired");
                 }
                 let token = Arc::make_mut(token);
                 token.expiry_ms = token.max_ms.min(*expiry_ms);
@@ -157,21 +157,21 @@ impl Cluster {
     }
 
     /// Validates and stores a token.
-    pub(super) fn insert_token(&mut self, token: DelegationToken) -> Result<(), Refusal> {
+    pub(super) fn insert_token(&mut self, token: DelegationToken) -> Result<(), Rejection> {
         token.check()?;
         self.tokens
             .insert(token.id.as_str().into(), Arc::new(token));
         Ok(())
     }
 
-    fn create_token(&mut self, token: &DelegationToken) -> Result<(), Refusal> {
+    fn create_token(&mut self, token: &DelegationToken) -> Result<(), Rejection> {
         let valid = || self.tokens().filter(|it| !it.has_expired(token.issued_ms));
         let of_owner = valid().filter(|it| it.owner == token.owner).count();
         if valid().count() >= MAX_TOKENS || of_owner >= MAX_TOKENS_PER_OWNER {
             let message = format!(
                 "a cluster may have at most {MAX_TOKENS} delegation tokens, and {MAX_TOKENS_PER_OWNER} per owner; expire unused ones"
             );
-            return refuse(ErrorCode::PolicyViolation, message);
+            return reject(ErrorCode::PolicyViolation, message);
         }
         self.insert_token(token.clone())?;
         self.remove_tokens(|it| it.has_expired(token.issued_ms));
@@ -200,7 +200,7 @@ mod tests {
     fn apply(state: &mut Cluster, change: TokenChange) -> ErrorCode {
         let bytes = Command::AlterToken(Box::new(change)).to_bytes_at(QUEUES);
         let applied = state.apply(state.applied.next(), &Command::from_bytes(&bytes).unwrap());
-        applied.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
+        applied.map_or_else(|rejection| rejection.code, |_| ErrorCode::None)
     }
 
     fn create(id: usize, owner: &str, issued_ms: i64) -> TokenChange {
@@ -252,19 +252,16 @@ mod tests {
 
     #[test]
     fn only_valid_tokens_count_towards_the_limit() {
-        let (mut state, most) = (founded(QUEUES), MAX_TOKENS_PER_OWNER);
-        for id in 0..most {
+        let (mut state, max) = (founded(QUEUES), MAX_TOKENS_PER_OWNER);
+        for id in 0..max {
             assert_eq!(apply(&mut state, create(id, "a", 0)), ErrorCode::None);
         }
         assert_eq!(
-            apply(&mut state, create(most, "a", 9)),
+            apply(&mut state, create(max, "a", 9)),
             ErrorCode::PolicyViolation
         );
-        assert_eq!(apply(&mut state, create(most, "b", 9)), ErrorCode::None);
-        assert_eq!(
-            apply(&mut state, create(most + 1, "a", 10)),
-            ErrorCode::None
-        );
+        assert_eq!(apply(&mut state, create(max, "b", 9)), ErrorCode::None);
+        assert_eq!(apply(&mut state, create(max + 1, "a", 10)), ErrorCode::None);
         assert_eq!(state.tokens().len(), 2);
     }
 }

@@ -7,8 +7,8 @@ use millrace_model::{
 };
 
 use super::partition::once;
-use super::{Applied, Changed, Cluster, ClusterTopic, MAX_REPLICAS, NewTopic, Partition, refuse};
-use crate::metadata::{Override, Refusal, Topic};
+use super::{Applied, Changed, Cluster, ClusterTopic, MAX_REPLICAS, NewTopic, Partition, reject};
+use crate::metadata::{Override, Rejection, Topic};
 
 impl Cluster {
     /// Imports the topics of a standalone broker. Allowed only while the cluster has no topics or
@@ -19,12 +19,12 @@ impl Cluster {
         epoch: LeaderEpoch,
         topics: &[Topic],
         next_producer_id: i64,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         if !self.topics.is_empty() || self.next_producer_id != 0 {
-            return refuse(ErrorCode::InvalidRequest, "the cluster already has topics");
+            return reject(ErrorCode::InvalidRequest, "the cluster already has topics");
         }
         if !self.is_active(broker) {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is not active"),
             );
@@ -52,7 +52,7 @@ impl Cluster {
         Ok(Applied::done(changes))
     }
 
-    pub(super) fn create_topic(&mut self, topic: &NewTopic) -> Result<Applied, Refusal> {
+    pub(super) fn create_topic(&mut self, topic: &NewTopic) -> Result<Applied, Rejection> {
         self.check_new(&topic.name, topic.id, &topic.overrides)?;
         self.check_room(count_of(&topic.assignments)?, 0)?;
         let replication = topic.assignments.first().map_or(0, Vec::len);
@@ -61,7 +61,7 @@ impl Cluster {
         Ok(Applied::done(vec![changed]))
     }
 
-    pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Applied, Refusal> {
+    pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<Applied, Rejection> {
         let Some(topic) = self.remove_topic(id) else {
             return unknown(id);
         };
@@ -75,13 +75,13 @@ impl Cluster {
         id: TopicId,
         present: u32,
         assignments: &[Vec<BrokerId>],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         let Some(topic) = self.topic(id) else {
             return unknown(id);
         };
         let before = topic.partition_count();
         if before != present {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidPartitions,
                 format!(
                     "topic `{}` now has {before} partitions, not {present}",
@@ -126,14 +126,14 @@ impl Cluster {
         Changed::TopicCreated(id)
     }
 
-    fn check_new(&self, name: &str, id: TopicId, overrides: &[Override]) -> Result<(), Refusal> {
+    fn check_new(&self, name: &str, id: TopicId, overrides: &[Override]) -> Result<(), Rejection> {
         if let Err(error) = TopicName::parse(name)
             && !is_internal_topic(name)
         {
-            return refuse(ErrorCode::InvalidTopicException, error.to_string());
+            return reject(ErrorCode::InvalidTopicException, error.to_string());
         }
         if self.names.by_name.contains_key(name) || self.topics.contains_key(&id) {
-            return refuse(
+            return reject(
                 ErrorCode::TopicAlreadyExists,
                 format!("topic `{name}` exists"),
             );
@@ -146,11 +146,11 @@ impl Cluster {
         &self,
         assignments: &[Vec<BrokerId>],
         replication: usize,
-    ) -> Result<Vec<Arc<Partition>>, Refusal> {
+    ) -> Result<Vec<Arc<Partition>>, Rejection> {
         let partition = |replicas: &Vec<BrokerId>| {
             self.check_replicas(replicas)?;
             if replicas.len() != replication {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
                         "a new partition has {} replicas, but the existing ones have {replication}",
@@ -161,7 +161,7 @@ impl Cluster {
             let active = replicas.iter().filter(|broker| self.is_active(**broker));
             let in_sync: Vec<BrokerId> = active.copied().collect();
             let Some(&leader) = in_sync.first() else {
-                return refuse(
+                return reject(
                     ErrorCode::InvalidReplicaAssignment,
                     "none of the brokers of a new partition is running",
                 );
@@ -177,9 +177,9 @@ impl Cluster {
     }
 
     /// Checks that these brokers can be a partition's replicas.
-    pub(super) fn check_replicas(&self, replicas: &[BrokerId]) -> Result<(), Refusal> {
+    pub(super) fn check_replicas(&self, replicas: &[BrokerId]) -> Result<(), Rejection> {
         if replicas.is_empty() || replicas.len() > MAX_REPLICAS || once(replicas).is_err() {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
                     "a partition must have 1 to {MAX_REPLICAS} replicas, each on a different broker"
@@ -190,7 +190,7 @@ impl Cluster {
             .iter()
             .find(|broker| self.broker(**broker).is_none())
         {
-            Some(broker) => refuse(
+            Some(broker) => reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("broker {broker} is not registered"),
             ),
@@ -199,11 +199,11 @@ impl Cluster {
     }
 }
 
-pub(super) fn count_of(assignments: &[Vec<BrokerId>]) -> Result<u32, Refusal> {
+pub(super) fn count_of(assignments: &[Vec<BrokerId>]) -> Result<u32, Rejection> {
     u32::try_from(assignments.len())
-        .or_else(|_| refuse(ErrorCode::InvalidPartitions, "too many partitions"))
+        .or_else(|_| reject(ErrorCode::InvalidPartitions, "too many partitions"))
 }
 
-pub(super) fn unknown<T>(id: TopicId) -> Result<T, Refusal> {
-    refuse(ErrorCode::UnknownTopicId, format!("there is no topic {id}"))
+pub(super) fn unknown<T>(id: TopicId) -> Result<T, Rejection> {
+    reject(ErrorCode::UnknownTopicId, format!("there is no topic {id}"))
 }

@@ -32,8 +32,8 @@ use std::collections::BTreeSet;
 
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 
-use super::{Broker, BrokerState, Cluster, refuse};
-use crate::metadata::Refusal;
+use super::{Broker, BrokerState, Cluster, reject};
+use crate::metadata::Rejection;
 use crate::planted::{Planted, is_planted};
 use crate::quorum::{
     MAX_MEMBERS, MAX_PROMOTION_LAG, MembershipChange, PeerStatus, QuorumStatus, RoleName,
@@ -88,7 +88,7 @@ pub enum VoterStep {
 pub struct Voters {
     settings: VoterSettings,
     /// Brokers that an operator has removed as voters.
-    kept_out: BTreeSet<BrokerId>,
+    removed_voters: BTreeSet<BrokerId>,
 }
 
 impl Voters {
@@ -97,7 +97,7 @@ impl Voters {
     pub fn new(settings: VoterSettings) -> Self {
         Self {
             settings,
-            kept_out: BTreeSet::new(),
+            removed_voters: BTreeSet::new(),
         }
     }
 
@@ -108,7 +108,7 @@ impl Voters {
 
     /// Resets the state at the start of this node's term.
     pub fn lead(&mut self) {
-        self.kept_out.clear();
+        self.removed_voters.clear();
     }
 
     /// Returns the next step that the rules call for, if any.
@@ -146,7 +146,7 @@ impl Voters {
         cluster: &Cluster,
         status: &QuorumStatus,
         change: VoterChange,
-    ) -> Result<VoterStep, Refusal> {
+    ) -> Result<VoterStep, Rejection> {
         let view = View {
             now,
             cluster,
@@ -158,10 +158,10 @@ impl Voters {
         }?;
         match (change, step) {
             (VoterChange::Add(broker), _) => {
-                self.kept_out.remove(&broker);
+                self.removed_voters.remove(&broker);
             }
             (VoterChange::Remove(broker), VoterStep::Change(_)) => {
-                self.kept_out.insert(broker);
+                self.removed_voters.insert(broker);
             }
             (VoterChange::Remove(_), VoterStep::HandOver(_)) => {}
         }
@@ -176,10 +176,10 @@ impl Voters {
         let learners = view.status.membership.learners.iter().copied();
         let able = learners.filter(|id| view.can_vote(*id));
         // If all voters are leaving, even an excluded broker must vote.
-        let may = |id: &BrokerId| staying.is_empty() || !self.kept_out.contains(id);
+        let may = |id: &BrokerId| staying.is_empty() || !self.removed_voters.contains(id);
         let able: Vec<BrokerId> = able.filter(may).collect();
-        let wanted = odd(self.settings.target.min(staying.len() + able.len()));
-        if staying.len() >= wanted {
+        let desired = odd(self.settings.target.min(staying.len() + able.len()));
+        if staying.len() >= desired {
             return None;
         }
         let best = able.iter().min_by_key(|id| (shares_rack(id), **id));
@@ -306,11 +306,11 @@ impl View<'_> {
         alive.max_by_key(|id| self.peer(*id).map(|peer| peer.matched))
     }
 
-    fn addition(&self, broker: BrokerId) -> Result<MembershipChange, Refusal> {
+    fn addition(&self, broker: BrokerId) -> Result<MembershipChange, Rejection> {
         let membership = &self.status.membership;
-        let why = match self.cluster.broker(broker) {
+        let reason = match self.cluster.broker(broker) {
             None => {
-                return refuse(
+                return reject(
                     ErrorCode::BrokerIdNotRegistered,
                     format!("broker {broker} is not registered"),
                 );
@@ -324,22 +324,22 @@ impl View<'_> {
             }
             Some(_) => return Ok(MembershipChange::Promote(broker)),
         };
-        refuse(
+        reject(
             ErrorCode::InvalidRequest,
-            format!("broker {broker} cannot become a voter: it {why}"),
+            format!("broker {broker} cannot become a voter: it {reason}"),
         )
     }
 
-    fn removal_of(&self, broker: BrokerId) -> Result<VoterStep, Refusal> {
+    fn removal_of(&self, broker: BrokerId) -> Result<VoterStep, Rejection> {
         let voters = &self.status.membership.voters;
         if !voters.contains(&broker) {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is not a voter"),
             );
         }
         if voters.len() == 1 {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is the last voter: add another first"),
             );
@@ -349,7 +349,7 @@ impl View<'_> {
         }
         match self.successor(|_| true) {
             Some(successor) => Ok(VoterStep::HandOver(successor)),
-            None => refuse(
+            None => reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} leads the quorum, and no other voter is alive"),
             ),

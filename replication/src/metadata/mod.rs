@@ -50,14 +50,14 @@ impl Topic {
 /// The error returned to the sender of a rejected request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
-pub struct Refusal {
+pub struct Rejection {
     /// The Kafka error code.
     pub code: ErrorCode,
     /// A message that explains the problem and what would be valid.
     pub message: String,
 }
 
-impl Refusal {
+impl Rejection {
     /// Creates an error from a code and a message.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
@@ -70,26 +70,26 @@ impl Refusal {
 
 /// Rejects client changes to internal topics. For example, the partition count determines the
 /// placement of groups.
-pub(crate) fn refuse_internal(name: &str) -> Result<(), Refusal> {
+pub(crate) fn reject_internal(name: &str) -> Result<(), Rejection> {
     if !is_internal_topic(name) {
         return Ok(());
     }
     let message = format!("`{name}` is an internal topic and is read-only for clients");
-    Err(Refusal::new(ErrorCode::InvalidTopicException, message))
+    Err(Rejection::new(ErrorCode::InvalidTopicException, message))
 }
 
 /// Returns the validated overrides after `changes`, sorted by name. Their lengths are not checked.
 pub(crate) fn merge_overrides(
     present: &[Override],
     changes: Vec<(String, Option<String>)>,
-) -> Result<Vec<Override>, Refusal> {
-    let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+) -> Result<Vec<Override>, Rejection> {
+    let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidConfig, message));
     let pair = |entry: &Override| (entry.name.clone(), entry.value.clone());
     let mut merged: BTreeMap<String, String> = present.iter().map(pair).collect();
     let mut changed = BTreeSet::new();
     for (name, value) in changes {
         if !changed.insert(name.clone()) {
-            return refuse(format!("{name} is given twice"));
+            return reject(format!("{name} is given twice"));
         }
         match check_setting(&name, value.as_deref())? {
             Some(value) => merged.insert(name, value),
@@ -103,8 +103,9 @@ pub(crate) fn merge_overrides(
 }
 
 /// Validates a setting's name and value, and returns the canonical value.
-fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Refusal> {
-    let refused = |error: SettingError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
+fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Rejection> {
+    let rejected =
+        |error: SettingError| Rejection::new(ErrorCode::InvalidConfig, error.to_string());
     let Some(value) = value else {
         // Validate the name by setting the default value, which yields the usual error message.
         let known = TopicSettings::default().entries();
@@ -112,11 +113,11 @@ fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Refu
         let value = known.map_or_else(String::new, |(_, value)| value);
         return TopicSettings::canonical(name, &value)
             .map(|_| None)
-            .map_err(refused);
+            .map_err(rejected);
     };
     TopicSettings::canonical(name, value)
         .map(Some)
-        .map_err(refused)
+        .map_err(rejected)
 }
 
 #[cfg(test)]
@@ -126,7 +127,7 @@ mod tests {
     fn merged(
         present: &[Override],
         changes: &[(&str, Option<&str>)],
-    ) -> Result<Vec<Override>, Refusal> {
+    ) -> Result<Vec<Override>, Rejection> {
         let owned =
             |(name, value): &(&str, Option<&str>)| ((*name).to_owned(), value.map(str::to_owned));
         merge_overrides(present, changes.iter().map(owned).collect())

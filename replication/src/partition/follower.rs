@@ -279,7 +279,7 @@ impl Follower {
                 self.cut(Effect::Reset(log_start), effects);
                 true
             }
-            LeaderMessage::Refused(_) => false,
+            LeaderMessage::Rejected(_) => false,
         };
         if !accepted {
             self.unsubscribe(effects);

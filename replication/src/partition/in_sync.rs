@@ -47,7 +47,7 @@ pub struct Proposal {
 
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AlterAnswer {
+pub enum AlterResponse {
     /// The proposal was committed, with this resulting state.
     Committed(InSyncState),
     /// This attempt was not applied and never will be.
@@ -58,7 +58,7 @@ pub enum AlterAnswer {
     Unknown,
 }
 
-impl AlterAnswer {
+impl AlterResponse {
     /// Classifies the error code in the response to a proposal.
     #[must_use]
     pub fn from_error(code: ErrorCode) -> Self {
@@ -114,7 +114,7 @@ impl InSync {
     }
 
     /// Starts a proposal and returns the first attempt's id.
-    pub(super) fn propose(&mut self, wanted: BTreeSet<BrokerId>) -> ProposalId {
+    pub(super) fn propose(&mut self, desired: BTreeSet<BrokerId>) -> ProposalId {
         assert!(
             self.pending.is_none(),
             "only one ISR change may be in flight"
@@ -122,8 +122,8 @@ impl InSync {
         let id = self.next_id();
         self.pending = Some(Pending {
             id,
-            counted: wanted.clone(),
-            wanted,
+            counted: desired.clone(),
+            wanted: desired,
             attempts: 1,
             retry_at: None,
         });
@@ -132,8 +132,8 @@ impl InSync {
 
     /// Starts a proposal that the partition's other logs also send. Their copies count as an
     /// earlier attempt, so a rejection withdraws it instead of rolling it back.
-    pub(super) fn propose_jointly(&mut self, wanted: BTreeSet<BrokerId>) -> ProposalId {
-        let id = self.propose(wanted);
+    pub(super) fn propose_jointly(&mut self, desired: BTreeSet<BrokerId>) -> ProposalId {
+        let id = self.propose(desired);
         if let Some(pending) = &mut self.pending {
             pending.attempts += 1;
         }
@@ -159,10 +159,10 @@ impl InSync {
     }
 
     /// Handles the response to an attempt.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         id: ProposalId,
-        answer: &AlterAnswer,
+        response: &AlterResponse,
         now: Timestamp,
         settings: &ReplicaSettings,
     ) {
@@ -171,22 +171,22 @@ impl InSync {
         };
         self.failures = self.failures.saturating_add(1);
         let later = Timestamp(now.0.saturating_add(settings.backoff_ms(self.failures)));
-        match answer {
-            AlterAnswer::Committed(_) => self.failures = 0,
-            AlterAnswer::Outdated => pending.retry_at = None,
-            AlterAnswer::NotAttempted if pending.attempts == 1 => {
+        match response {
+            AlterResponse::Committed(_) => self.failures = 0,
+            AlterResponse::Outdated => pending.retry_at = None,
+            AlterResponse::NotAttempted if pending.attempts == 1 => {
                 self.pending = None;
                 self.not_before = Some(later);
             }
-            AlterAnswer::NotAttempted => {
+            AlterResponse::NotAttempted => {
                 pending.wanted = self.committed.clone();
                 pending.retry_at = Some(later);
             }
-            AlterAnswer::Unknown if is_planted(Planted::ForgottenProposal) => {
+            AlterResponse::Unknown if is_planted(Planted::ForgottenProposal) => {
                 self.pending = None;
                 self.not_before = Some(later);
             }
-            AlterAnswer::Unknown => pending.retry_at = Some(later),
+            AlterResponse::Unknown => pending.retry_at = Some(later),
         }
     }
 
@@ -283,7 +283,7 @@ mod tests {
         let mut machine = in_sync(&[1]);
         let id = machine.propose(set(&[1, 2]));
         assert_eq!(counted(&machine), set(&[1, 2]));
-        machine.answered(id, &AlterAnswer::NotAttempted, Timestamp(5), &SETTINGS);
+        machine.handle_response(id, &AlterResponse::NotAttempted, Timestamp(5), &SETTINGS);
         assert_eq!(counted(&machine), set(&[1]));
         assert!(!machine.may_propose(Timestamp(14)));
         assert_eq!(machine.next_deadline(), Some(Timestamp(15)));
@@ -296,13 +296,23 @@ mod tests {
     fn a_later_attempt_that_is_rejected_is_withdrawn_and_counts_until_a_newer_version() {
         let mut machine = in_sync(&[1]);
         let first = machine.propose(set(&[1, 2]));
-        machine.answered(first, &AlterAnswer::Unknown, Timestamp(0), &SETTINGS);
+        machine.handle_response(first, &AlterResponse::Unknown, Timestamp(0), &SETTINGS);
         assert_eq!(machine.retry(Timestamp(9)), None);
         let second = machine.retry(Timestamp(10)).expect("it is time");
         // A response to a superseded attempt.
-        machine.answered(first, &AlterAnswer::NotAttempted, Timestamp(11), &SETTINGS);
+        machine.handle_response(
+            first,
+            &AlterResponse::NotAttempted,
+            Timestamp(11),
+            &SETTINGS,
+        );
         assert_eq!(machine.wanted(), Some(&set(&[1, 2])));
-        machine.answered(second, &AlterAnswer::NotAttempted, Timestamp(12), &SETTINGS);
+        machine.handle_response(
+            second,
+            &AlterResponse::NotAttempted,
+            Timestamp(12),
+            &SETTINGS,
+        );
         assert_eq!(machine.wanted(), Some(&set(&[1])));
         assert_eq!(counted(&machine), set(&[1, 2]));
         machine.commit(InSyncState {
@@ -317,7 +327,7 @@ mod tests {
     fn a_joint_proposal_still_counts_after_its_first_rejection() {
         let mut machine = in_sync(&[1]);
         let id = machine.propose_jointly(set(&[1, 2]));
-        machine.answered(id, &AlterAnswer::NotAttempted, Timestamp(5), &SETTINGS);
+        machine.handle_response(id, &AlterResponse::NotAttempted, Timestamp(5), &SETTINGS);
         assert_eq!(machine.wanted(), Some(&set(&[1])));
         assert_eq!(counted(&machine), set(&[1, 2]));
     }
@@ -326,7 +336,7 @@ mod tests {
     fn an_outdated_proposal_counts_until_the_metadata_arrives() {
         let mut machine = in_sync(&[1, 2]);
         let id = machine.propose(set(&[1]));
-        machine.answered(id, &AlterAnswer::Outdated, Timestamp(0), &SETTINGS);
+        machine.handle_response(id, &AlterResponse::Outdated, Timestamp(0), &SETTINGS);
         assert_eq!(machine.next_deadline(), None);
         assert_eq!(counted(&machine), set(&[1, 2]));
         assert!(!machine.may_propose(Timestamp(1_000)));
@@ -334,16 +344,19 @@ mod tests {
 
     #[test]
     fn errors_are_distinguished() {
-        let answer = AlterAnswer::from_error;
+        let respond = AlterResponse::from_error;
         assert_eq!(
-            answer(ErrorCode::IneligibleReplica),
-            AlterAnswer::NotAttempted
+            respond(ErrorCode::IneligibleReplica),
+            AlterResponse::NotAttempted
         );
         assert_eq!(
-            answer(ErrorCode::InvalidUpdateVersion),
-            AlterAnswer::Outdated
+            respond(ErrorCode::InvalidUpdateVersion),
+            AlterResponse::Outdated
         );
-        assert_eq!(answer(ErrorCode::NewLeaderElected), AlterAnswer::Outdated);
-        assert_eq!(answer(ErrorCode::NotController), AlterAnswer::Unknown);
+        assert_eq!(
+            respond(ErrorCode::NewLeaderElected),
+            AlterResponse::Outdated
+        );
+        assert_eq!(respond(ErrorCode::NotController), AlterResponse::Unknown);
     }
 }

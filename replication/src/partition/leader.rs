@@ -20,7 +20,7 @@ use super::in_sync::InSync;
 use super::member::{Member, Sending};
 use super::planted::{Planted, is_planted};
 use super::{
-    AlterAnswer, Assignment, BrokerStatus, Effect, Expansion, FollowerMessage, InSyncState,
+    AlterResponse, Assignment, BrokerStatus, Effect, Expansion, FollowerMessage, InSyncState,
     LeaderMessage, LogEnds, LogView, ProposalId, PullClass, ReplicaSettings, SessionId, Watermark,
 };
 
@@ -104,7 +104,7 @@ pub enum LeaderInput {
         /// The proposal.
         id: ProposalId,
         /// The outcome.
-        answer: AlterAnswer,
+        response: AlterResponse,
     },
     /// The partition's state has changed within the same leader epoch.
     Assigned(Assignment),
@@ -259,14 +259,15 @@ impl Leader {
             }
             LeaderInput::SendingFailed { to, session, code } => {
                 if self.stop(now, to, session) {
-                    send(effects, to, session, LeaderMessage::Refused(code));
+                    send(effects, to, session, LeaderMessage::Rejected(code));
                 }
             }
             LeaderInput::LossyLink(follower) => self.lossy_link(now, follower),
             LeaderInput::Expand(expansion) => self.expand(now, &expansion, effects),
-            LeaderInput::Answered { id, answer } => {
-                self.in_sync.answered(id, &answer, now, &self.settings);
-                if let AlterAnswer::Committed(state) = answer {
+            LeaderInput::Answered { id, response } => {
+                self.in_sync
+                    .handle_response(id, &response, now, &self.settings);
+                if let AlterResponse::Committed(state) = response {
                     self.commit(state, effects);
                 }
             }
@@ -278,7 +279,7 @@ impl Leader {
         if self.resigned {
             return;
         }
-        self.propose_again(now, effects);
+        self.retry_proposal(now, effects);
         // Advance first. Otherwise a lagging follower that has just left would rejoin immediately.
         self.advance(effects);
         self.propose_joining(now, effects);

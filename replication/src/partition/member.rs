@@ -72,7 +72,7 @@ impl Member {
     }
 
     /// Returns whether the session belongs to an outdated broker epoch.
-    pub(super) fn is_past(&self, session: SessionId) -> bool {
+    pub(super) fn is_outdated(&self, session: SessionId) -> bool {
         let registered = self.status.map(|status| status.broker_epoch);
         registered.is_some_and(|broker_epoch| session.broker_epoch < broker_epoch)
     }
@@ -175,13 +175,13 @@ impl Member {
     }
 
     /// Returns whether the follower may join the in-sync set: its broker is eligible in the epoch
-    /// in which it subscribed (KIP-903), it has a session, and it has reached `least`.
-    pub(super) fn may_join(&self, least: Offset) -> bool {
+    /// in which it subscribed (KIP-903), it has a session, and it has reached `min`.
+    pub(super) fn may_join(&self, min: Offset) -> bool {
         let broker_epoch = self.session.map(|session| session.broker_epoch);
         let eligible = self
             .status
             .is_some_and(|status| status.eligible && Some(status.broker_epoch) == broker_epoch);
-        eligible && self.is_connected() && self.end.is_some_and(|end| end >= least)
+        eligible && self.is_connected() && self.end.is_some_and(|end| end >= min)
     }
 
     /// Returns the time at which the follower was last caught up, if it is behind.

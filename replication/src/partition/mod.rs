@@ -97,7 +97,7 @@ pub use departures::in_sync_floor;
 pub use effect::Effect;
 pub use expansion::Expansion;
 pub use follower::{Follower, FollowerInput};
-pub use in_sync::{AlterAnswer, InSyncState, Proposal, ProposalId};
+pub use in_sync::{AlterResponse, InSyncState, Proposal, ProposalId};
 pub use leader::{Acks, Admission, Leader, LeaderInput, Leadership};
 pub use log_view::{LogEnds, LogView};
 pub use member::BrokerStatus;

@@ -127,5 +127,5 @@ pub enum LeaderMessage {
         log_start: Offset,
     },
     /// The session is rejected or ended.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }

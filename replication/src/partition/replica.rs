@@ -99,12 +99,12 @@ pub enum Role {
 #[derive(Clone, Debug)]
 pub struct Idle {
     log: LogView,
-    awaits: Awaits,
+    awaits: RequiredLogReport,
 }
 
 /// The report about the log that is needed before a role can begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaits {
+enum RequiredLogReport {
     /// No report is needed.
     Nothing,
     /// The completion of a truncation or reset.
@@ -151,7 +151,7 @@ impl Replica {
             high_watermark: log.ends().local_start(),
             role: Role::Idle(Idle {
                 log,
-                awaits: Awaits::Nothing,
+                awaits: RequiredLogReport::Nothing,
             }),
             assignment: None,
             broker_statuses: BTreeMap::new(),
@@ -312,7 +312,7 @@ impl Replica {
         self.high_watermark = self.high_watermark();
         let nothing = Role::Idle(Idle {
             log: LogView::default(),
-            awaits: Awaits::Nothing,
+            awaits: RequiredLogReport::Nothing,
         });
         let idle = match std::mem::replace(&mut self.role, nothing) {
             Role::Idle(idle) => idle,
@@ -320,15 +320,15 @@ impl Replica {
                 effects.push(Effect::LeadershipLost);
                 Idle {
                     log: leader.into_log(),
-                    awaits: Awaits::Ends,
+                    awaits: RequiredLogReport::Ends,
                 }
             }
             Role::Follower(follower) => {
                 let (log, cutting, session) = follower.leave(effects);
                 self.session = session;
                 let awaits = match cutting {
-                    true => Awaits::Cut,
-                    false => Awaits::Nothing,
+                    true => RequiredLogReport::Cut,
+                    false => RequiredLogReport::Nothing,
                 };
                 Idle { log, awaits }
             }
@@ -344,7 +344,8 @@ impl Replica {
         let Some(assignment) = &self.assignment else {
             return;
         };
-        let quiet = idle.awaits == Awaits::Nothing && idle.log.ends().all_accepted_counts();
+        let quiet =
+            idle.awaits == RequiredLogReport::Nothing && idle.log.ends().all_accepted_counts();
         let is_replica = assignment.replicas.contains(&self.broker);
         let Some(leader) = assignment
             .leader
@@ -377,7 +378,7 @@ impl Replica {
         if again || !assignment.in_sync.contains(&self.broker) {
             *idle = Idle {
                 log,
-                awaits: Awaits::Nothing,
+                awaits: RequiredLogReport::Nothing,
             };
             self.fail(effects);
             return;
@@ -416,7 +417,7 @@ impl Replica {
         if self.failed {
             self.failed = false;
             self.high_watermark = self.high_watermark.min(log.ends().durable);
-            let awaits = Awaits::Nothing;
+            let awaits = RequiredLogReport::Nothing;
             self.role = Role::Idle(Idle { log, awaits });
         }
     }
@@ -424,7 +425,7 @@ impl Replica {
     fn restored(&mut self, now: Timestamp, log: LogView, effects: &mut Vec<Effect>) {
         let ends = log.ends();
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == Awaits::Cut => idle.log = log,
+            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut => idle.log = log,
             Role::Idle(_) | Role::Leader(_) => {}
             Role::Follower(follower) => follower.restored(log),
         }
@@ -441,15 +442,15 @@ impl Replica {
         let ends = log.ends();
         self.high_watermark = self.high_watermark.clamp(ends.local_start(), ends.durable);
         self.is_suspended = false;
-        let awaits = Awaits::Nothing;
+        let awaits = RequiredLogReport::Nothing;
         *idle = Idle { log, awaits };
     }
 
     fn log_changed(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == Awaits::Cut || self.is_suspended => {}
+            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut || self.is_suspended => {}
             Role::Idle(idle) => {
-                idle.awaits = Awaits::Nothing;
+                idle.awaits = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
             }
             Role::Leader(leader) => {
@@ -474,8 +475,8 @@ impl Replica {
 
     fn was_cut(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == Awaits::Cut => {
-                idle.awaits = Awaits::Nothing;
+            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut => {
+                idle.awaits = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
                 self.high_watermark = self.high_watermark.min(ends.durable);
             }
@@ -505,7 +506,7 @@ impl Replica {
             effects.push(Effect::Send {
                 to: from,
                 session,
-                message: LeaderMessage::Refused(code),
+                message: LeaderMessage::Rejected(code),
             });
         }
     }

@@ -15,7 +15,7 @@ const SKIPPED_TERMS: u64 = 1_000;
 
 /// A restarted node's wait for the pre-votes of all voters.
 #[derive(Debug)]
-pub(super) struct Unanimity {
+pub(super) struct AllVotersWait {
     wait_ms: u64,
     /// Set when a majority first supports the node.
     until: Option<Timestamp>,
@@ -26,8 +26,8 @@ impl Quorum {
     /// a leader. If one voter's disk has lost entries, a majority may lack committed ones.
     pub fn await_all_voters(&mut self, wait_ms: u64) {
         let has_run = self.log.last_term() > Term::default();
-        self.unanimity =
-            (has_run && !is_planted(Planted::RestartTrustsMajority)).then_some(Unanimity {
+        self.all_voters_wait =
+            (has_run && !is_planted(Planted::RestartTrustsMajority)).then_some(AllVotersWait {
                 wait_ms,
                 until: None,
             });
@@ -44,8 +44,8 @@ impl Quorum {
     }
 
     pub(super) fn draw_deadline(&mut self, now: Timestamp) -> Timestamp {
-        let least = self.settings.election_timeout_ms;
-        later(now, least + self.random.u64(0..least.max(1)))
+        let min = self.settings.election_timeout_ms;
+        later(now, min + self.random.u64(0..min.max(1)))
     }
 
     /// Starts a pre-vote round after the election timeout.
@@ -78,11 +78,11 @@ impl Quorum {
 
     /// Starts an election in a new term. The node's own vote counts, and the requests are sent,
     /// only once that vote is durable.
-    pub(super) fn stand(&mut self, now: Timestamp, transfer: bool) {
-        self.stand_in(now, self.hard.term.next(), transfer);
+    pub(super) fn start_election(&mut self, now: Timestamp, transfer: bool) {
+        self.start_election_in(now, self.hard.term.next(), transfer);
     }
 
-    fn stand_in(&mut self, now: Timestamp, term: Term, transfer: bool) {
+    fn start_election_in(&mut self, now: Timestamp, term: Term, transfer: bool) {
         self.enter_term(term);
         self.hard.vote = Some(self.id);
         self.role = Role::Candidate(Candidate::default());
@@ -117,17 +117,17 @@ impl Quorum {
         }
         if matches!(self.role, Role::PreCandidate(_))
             && granted < voters.len()
-            && let Some(Unanimity { wait_ms, until }) = &mut self.unanimity
+            && let Some(AllVotersWait { wait_ms, until }) = &mut self.all_voters_wait
         {
             if now >= *until.get_or_insert(later(now, *wait_ms)) {
                 // The time varies the step, because a forgotten election may have skipped terms too.
                 let step = SKIPPED_TERMS + now.0.unsigned_abs() % SKIPPED_TERMS;
-                self.stand_in(now, Term(self.hard.term.0 + step), false);
+                self.start_election_in(now, Term(self.hard.term.0 + step), false);
             }
             return;
         }
         match self.role {
-            Role::PreCandidate(_) => self.stand(now, false),
+            Role::PreCandidate(_) => self.start_election(now, false),
             _ => self.lead(now),
         }
     }
@@ -140,12 +140,12 @@ impl Quorum {
             heartbeat_at: later(now, self.settings.heartbeat_interval_ms),
             quorum_until: later(now, self.settings.election_timeout_ms),
         });
-        self.meet_members(now);
+        self.sync_members(now);
         self.append_as_leader(Payload::Noop, None);
     }
 
     /// Starts replicating to new members and drops those that have left.
-    pub(super) fn meet_members(&mut self, now: Timestamp) {
+    pub(super) fn sync_members(&mut self, now: Timestamp) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -173,7 +173,7 @@ impl Quorum {
     }
 
     /// Records contact with the leader of the current term.
-    pub(super) fn note_leader_contact(&mut self, now: Timestamp, leader: BrokerId) {
+    pub(super) fn record_leader_contact(&mut self, now: Timestamp, leader: BrokerId) {
         self.follow(now, Some(leader));
         self.leader_live_until = later(now, self.settings.election_timeout_ms);
     }
@@ -210,16 +210,16 @@ impl Quorum {
             return;
         }
         let granted = message.term > self.hard.term && self.is_up_to_date(last);
-        let answer = self.message(message.from, Body::PreVoteAnswer { granted });
+        let response = self.message(message.from, Body::PreVoteResponse { granted });
         let term = if granted {
             message.term
         } else {
             self.hard.term
         };
-        effects.push(Effect::Send(Message { term, ..answer }));
+        effects.push(Effect::Send(Message { term, ..response }));
     }
 
-    pub(super) fn on_pre_vote_answer(&mut self, now: Timestamp, message: &Message) {
+    pub(super) fn on_pre_vote_response(&mut self, now: Timestamp, message: &Message) {
         if message.term != self.hard.term.next() {
             return;
         }
@@ -242,10 +242,10 @@ impl Quorum {
             self.writes.hard_changed = true;
             self.follow(now, None);
         }
-        self.promise(from, Body::VoteAnswer { granted });
+        self.promise(from, Body::VoteResponse { granted });
     }
 
-    pub(super) fn on_vote_answer(&mut self, now: Timestamp, from: BrokerId, granted: bool) {
+    pub(super) fn on_vote_response(&mut self, now: Timestamp, from: BrokerId, granted: bool) {
         if let Role::Candidate(candidate) = &mut self.role
             && granted
         {
@@ -266,7 +266,7 @@ impl Quorum {
 
     pub(super) fn on_campaign_now(&mut self, now: Timestamp, from: BrokerId) {
         if self.leader() == Some(from) && self.is_voter(self.id) {
-            self.stand(now, true);
+            self.start_election(now, true);
         }
     }
 
@@ -285,7 +285,7 @@ impl Quorum {
             return;
         }
         self.announced = (term, leader);
-        self.unanimity.take_if(|_| leader.is_some());
+        self.all_voters_wait.take_if(|_| leader.is_some());
         effects.push(match leader {
             Some(leader) if leader == self.id => Effect::BecameLeader { term },
             _ => Effect::BecameFollower { term, leader },

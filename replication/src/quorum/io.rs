@@ -98,11 +98,11 @@ pub enum Effect {
         leader: Option<BrokerId>,
     },
     /// A proposal was rejected, or this node will never learn its outcome.
-    Refused {
+    Rejected {
         /// The proposal.
         id: ProposalId,
         /// The reason.
-        why: Refused,
+        why: ProposalError,
     },
     /// A peer violated the protocol, and its message was ignored.
     Violated {
@@ -147,7 +147,7 @@ pub enum LogTail {
 
 /// The reason why a proposal failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum ProposalError {
     /// This node is not the leader.
     #[error("this node does not lead the metadata quorum{}", leader.map(|leader| format!("; broker {leader} does")).unwrap_or_default())]
     NotLeader {

@@ -7,7 +7,7 @@ use millrace_model::{BrokerId, Timestamp};
 
 use super::limits::{MAX_MEMBERS, MAX_PROMOTION_LAG};
 use super::role::{Leader, Role};
-use super::{Effect, Payload, ProposalId, Quorum, Refused};
+use super::{Effect, Payload, ProposalError, ProposalId, Quorum};
 use crate::planted::{Planted, is_planted};
 
 /// The members of the quorum.
@@ -58,39 +58,39 @@ impl Membership {
     }
 
     /// Returns the membership after a change.
-    fn changed(&self, change: MembershipChange) -> Result<Self, Refused> {
+    fn changed(&self, change: MembershipChange) -> Result<Self, ProposalError> {
         let mut changed = self.clone();
         match change {
             MembershipChange::AddLearner(node) => {
                 if self.contains(node) {
-                    return Err(Refused::AlreadyMember);
+                    return Err(ProposalError::AlreadyMember);
                 }
                 if self.voters.len() + self.learners.len() >= MAX_MEMBERS {
-                    return Err(Refused::TooManyMembers);
+                    return Err(ProposalError::TooManyMembers);
                 }
                 changed.learners.insert(node);
             }
             MembershipChange::Promote(node) => {
                 if !changed.learners.remove(&node) {
-                    return Err(Refused::NotMember);
+                    return Err(ProposalError::NotMember);
                 }
                 changed.voters.insert(node);
             }
             MembershipChange::Demote(node) => {
                 if !changed.voters.remove(&node) {
-                    return Err(Refused::NotMember);
+                    return Err(ProposalError::NotMember);
                 }
                 if changed.voters.is_empty() {
-                    return Err(Refused::LastVoter);
+                    return Err(ProposalError::LastVoter);
                 }
                 changed.learners.insert(node);
             }
             MembershipChange::Remove(node) => {
                 if !changed.voters.remove(&node) && !changed.learners.remove(&node) {
-                    return Err(Refused::NotMember);
+                    return Err(ProposalError::NotMember);
                 }
                 if changed.voters.is_empty() {
-                    return Err(Refused::LastVoter);
+                    return Err(ProposalError::LastVoter);
                 }
             }
         }
@@ -109,9 +109,9 @@ impl Quorum {
         match self.check_change(now, change) {
             Ok(membership) => {
                 self.append_as_leader(Payload::Membership(membership), Some(id));
-                self.meet_members(now);
+                self.sync_members(now);
             }
-            Err(why) => effects.push(Effect::Refused { id, why }),
+            Err(reason) => effects.push(Effect::Rejected { id, why: reason }),
         }
     }
 
@@ -119,23 +119,23 @@ impl Quorum {
         &self,
         now: Timestamp,
         change: MembershipChange,
-    ) -> Result<Membership, Refused> {
+    ) -> Result<Membership, ProposalError> {
         let Role::Leader(leader) = &self.role else {
             return Err(self.not_leader());
         };
         if self.log.membership_at() > self.commit && !is_planted(Planted::HastyMembership) {
-            return Err(Refused::ChangeInProgress);
+            return Err(ProposalError::ChangeInProgress);
         }
         // Otherwise two successive leaders could each change a different uncommitted membership,
         // and the resulting majorities would not overlap.
         if self.commit < leader.term_start {
-            return Err(Refused::NotReady);
+            return Err(ProposalError::NotReady);
         }
         if let MembershipChange::Promote(node) = change {
             let matched = leader.peers.get(&node).map_or(0, |peer| peer.matched.0);
             let entries = self.log.last_index().0 - matched;
             if self.log.membership().learners.contains(&node) && entries > MAX_PROMOTION_LAG {
-                return Err(Refused::NotCaughtUp { entries });
+                return Err(ProposalError::NotCaughtUp { entries });
             }
         }
         let changed = self.log.membership().changed(change)?;
@@ -150,7 +150,7 @@ impl Quorum {
         now: Timestamp,
         leader: &Leader,
         changed: &Membership,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ProposalError> {
         if changed.voters == self.log.membership().voters {
             return Ok(());
         }
@@ -158,7 +158,7 @@ impl Quorum {
         let alive = changed.voters.iter().filter(is_in_contact).count();
         match changed.is_majority(alive) {
             true => Ok(()),
-            false => Err(Refused::MajorityAway {
+            false => Err(ProposalError::MajorityAway {
                 alive,
                 voters: changed.voters.len(),
             }),
@@ -166,14 +166,14 @@ impl Quorum {
     }
 
     pub(super) fn propose(&mut self, id: ProposalId, command: Bytes, effects: &mut Vec<Effect>) {
-        let why = match &self.role {
+        let reason = match &self.role {
             Role::Leader(_) if command.len() > super::MAX_COMMAND_LEN => {
-                Refused::TooLong { len: command.len() }
+                ProposalError::TooLong { len: command.len() }
             }
             Role::Leader(_)
                 if self.log.last_index().0 - self.commit.0 >= super::MAX_UNCOMMITTED =>
             {
-                Refused::Busy
+                ProposalError::Busy
             }
             Role::Leader(_) => {
                 self.append_as_leader(Payload::Command(command), Some(id));
@@ -181,11 +181,11 @@ impl Quorum {
             }
             _ => self.not_leader(),
         };
-        effects.push(Effect::Refused { id, why });
+        effects.push(Effect::Rejected { id, why: reason });
     }
 
-    pub(super) fn not_leader(&self) -> Refused {
-        Refused::NotLeader {
+    pub(super) fn not_leader(&self) -> ProposalError {
+        ProposalError::NotLeader {
             leader: self.leader(),
         }
     }

@@ -29,7 +29,7 @@ pub enum Body {
         last_term: Term,
     },
     /// The response to a pre-vote request.
-    PreVoteAnswer {
+    PreVoteResponse {
         /// Whether the receiver would grant its vote.
         granted: bool,
     },
@@ -44,7 +44,7 @@ pub enum Body {
         transfer: bool,
     },
     /// The response to a vote request.
-    VoteAnswer {
+    VoteResponse {
         /// Whether the vote is granted.
         granted: bool,
     },
@@ -60,7 +60,7 @@ pub enum Body {
         entries: Vec<Entry>,
     },
     /// The response to an append or to a complete snapshot.
-    AppendAnswer(Appended),
+    AppendResponse(Appended),
     /// A chunk of a snapshot, for a follower whose next entry the leader no longer has.
     SnapshotPart {
         /// The snapshot's metadata.
@@ -73,7 +73,7 @@ pub enum Body {
         data: Bytes,
     },
     /// The response to a snapshot chunk.
-    SnapshotAnswer {
+    SnapshotResponse {
         /// The snapshot's index.
         index: Index,
         /// The number of contiguous bytes received from the start.

@@ -61,7 +61,7 @@ mod step;
 mod wire;
 
 pub use entry::{Entry, HardState, Index, Payload, Snapshot, SnapshotMeta, Term};
-pub use io::{Effect, Input, LogTail, ProposalId, Refused, SnapshotWrite, Write, WriteId};
+pub use io::{Effect, Input, LogTail, ProposalError, ProposalId, SnapshotWrite, Write, WriteId};
 pub(crate) use limits::MAX_PROMOTION_LAG;
 pub use limits::{
     MAX_COMMAND_LEN, MAX_MEMBERS, MAX_MESSAGE_LEN, MAX_SNAPSHOT_LEN, MAX_UNCOMMITTED,
@@ -77,7 +77,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millrace_model::{BrokerId, Timestamp};
 
-use election::Unanimity;
+use election::AllVotersWait;
 use log::Log;
 use role::Role;
 use snapshot::Incoming;
@@ -128,7 +128,7 @@ pub struct Quorum {
     /// candidates.
     leader_live_until: Timestamp,
     /// See [`Quorum::await_all_voters`].
-    unanimity: Option<Unanimity>,
+    all_voters_wait: Option<AllVotersWait>,
     incoming: Option<Incoming>,
     /// A snapshot from the leader that is being written. Nothing is applied meanwhile.
     restoring: Option<(WriteId, Snapshot)>,
@@ -185,7 +185,7 @@ impl Quorum {
             election_deadline: now,
             grace_ms: 0,
             leader_live_until: now,
-            unanimity: None,
+            all_voters_wait: None,
             incoming: None,
             restoring: None,
             compacting: None,

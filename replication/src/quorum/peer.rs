@@ -60,7 +60,7 @@ impl Peer {
         self.has_lost_entries = false;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched.next());
-        let stale = matches!(self.mode, Mode::Snapshot { index: wanted, .. } if index < wanted);
+        let stale = matches!(self.mode, Mode::Snapshot { index: desired, .. } if index < desired);
         if !stale && !matches!(self.mode, Mode::Stream) {
             self.next = self.matched.next();
             self.mode = Mode::Stream;
@@ -68,7 +68,7 @@ impl Peer {
     }
 
     /// Records that the member lacks the entry at `previous`. The logs may match at `hint`.
-    pub(super) fn refuse(&mut self, previous: Index, hint: Index) {
+    pub(super) fn reject(&mut self, previous: Index, hint: Index) {
         let stale = match self.mode {
             Mode::Probe { .. } => previous != self.next.before(),
             Mode::Stream => previous <= self.matched,

@@ -8,7 +8,7 @@ use super::peer::{Mode, Peer};
 use super::role::Leader;
 use super::step::Violation;
 use super::{
-    Appended, Body, Effect, Entry, Index, Payload, ProposalId, Quorum, Refused, Role, Term,
+    Appended, Body, Effect, Entry, Index, Payload, ProposalError, ProposalId, Quorum, Role, Term,
 };
 
 impl Quorum {
@@ -102,7 +102,7 @@ impl Quorum {
     }
 
     /// Sends the peer's next entries, or switches to a snapshot if they have been discarded.
-    fn send_append(&mut self, to: BrokerId, most: usize, effects: &mut Vec<Effect>) {
+    fn send_append(&mut self, to: BrokerId, max: usize, effects: &mut Vec<Effect>) {
         let Role::Leader(Leader { peers, .. }) = &mut self.role else {
             return;
         };
@@ -118,7 +118,7 @@ impl Quorum {
             };
             return;
         };
-        let entries = self.log.entries_from(peer.next, most, MESSAGE_PAYLOAD);
+        let entries = self.log.entries_from(peer.next, max, MESSAGE_PAYLOAD);
         let end = Index(previous.0 + entries.len() as u64);
         peer.sent_commit = peer.sent_commit.max(self.commit.min(end));
         match &mut peer.mode {
@@ -144,7 +144,7 @@ impl Quorum {
         entries: Vec<Entry>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
-        self.note_leader_contact(now, from);
+        self.record_leader_contact(now, from);
         let is_heartbeat = entries.is_empty();
         let (previous, previous_term) = previous;
         let end = Index(previous.0 + entries.len() as u64);
@@ -153,12 +153,12 @@ impl Quorum {
                 return Err(Violation::ConflictsWithCommitted(previous));
             }
             let (hint, hint_term) = self.log.agreement_hint(previous.before(), previous_term);
-            let answer = Appended::Mismatch {
+            let response = Appended::Mismatch {
                 previous,
                 hint,
                 hint_term,
             };
-            self.promise(from, Body::AppendAnswer(answer));
+            self.promise(from, Body::AppendResponse(response));
             return Ok(());
         }
         for entry in entries {
@@ -174,19 +174,19 @@ impl Quorum {
         self.commit = self.commit.max(commit.min(end));
         if is_heartbeat && self.is_term_durable() {
             // Respond immediately. Waiting for a slow write could cost the leader its majority.
-            let answer = Body::AppendAnswer(Appended::Matched(end.min(self.log.durable())));
-            effects.push(Effect::Send(self.message(from, answer)));
+            let response = Body::AppendResponse(Appended::Matched(end.min(self.log.durable())));
+            effects.push(Effect::Send(self.message(from, response)));
         } else {
-            self.promise(from, Body::AppendAnswer(Appended::Matched(end)));
+            self.promise(from, Body::AppendResponse(Appended::Matched(end)));
         }
         Ok(())
     }
 
-    pub(super) fn on_append_answer(
+    pub(super) fn on_append_response(
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        answer: Appended,
+        response: Appended,
     ) -> Result<(), Violation> {
         let Role::Leader(leader) = &mut self.role else {
             return Ok(());
@@ -195,7 +195,7 @@ impl Quorum {
             return Ok(());
         };
         peer.last_contact = now;
-        match answer {
+        match response {
             Appended::Matched(index) if index > self.log.last_index() => {
                 return Err(Violation::BeyondLog(index));
             }
@@ -212,7 +212,7 @@ impl Quorum {
                 peer.has_lost_entries = hint < peer.matched;
                 match hint < peer.matched && !votes {
                     true => peer.restart_from(agreed),
-                    false => peer.refuse(previous, agreed),
+                    false => peer.reject(previous, agreed),
                 }
             }
         }
@@ -269,9 +269,9 @@ impl Quorum {
                 self.proposals.pop_first();
                 match (index, term) == (entry.index, entry.term) {
                     true => proposal = Some(id),
-                    false => effects.push(Effect::Refused {
+                    false => effects.push(Effect::Rejected {
                         id,
-                        why: Refused::Superseded,
+                        why: ProposalError::Superseded,
                     }),
                 }
             }
@@ -292,9 +292,9 @@ impl Quorum {
             && at <= index
         {
             self.proposals.pop_first();
-            effects.push(Effect::Refused {
+            effects.push(Effect::Rejected {
                 id,
-                why: Refused::Unknown,
+                why: ProposalError::Unknown,
             });
         }
     }

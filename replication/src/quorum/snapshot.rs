@@ -95,14 +95,14 @@ impl Quorum {
         offset: u64,
         data: &Bytes,
     ) {
-        self.note_leader_contact(now, from);
+        self.record_leader_contact(now, from);
         let index = meta.index;
         if self.log.term_at(index) == Some(meta.term) {
             // The log already has the snapshot's entries, which are therefore committed.
             self.commit = self.commit.max(index);
         }
         if index <= self.commit {
-            self.promise(from, Body::AppendAnswer(Appended::Matched(index)));
+            self.promise(from, Body::AppendResponse(Appended::Matched(index)));
             return;
         }
         let known = self.incoming.take();
@@ -118,14 +118,14 @@ impl Quorum {
         let received = incoming.data.len() as u64;
         if received < total {
             self.incoming = Some(incoming);
-            self.promise(from, Body::SnapshotAnswer { index, received });
+            self.promise(from, Body::SnapshotResponse { index, received });
             return;
         }
         self.install(Snapshot {
             meta: incoming.meta,
             data: incoming.data.into(),
         });
-        self.promise(from, Body::AppendAnswer(Appended::Matched(index)));
+        self.promise(from, Body::AppendResponse(Appended::Matched(index)));
     }
 
     fn install(&mut self, snapshot: Snapshot) {
@@ -137,11 +137,11 @@ impl Quorum {
         });
     }
 
-    pub(super) fn on_snapshot_answer(
+    pub(super) fn on_snapshot_response(
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        answered: Index,
+        responded: Index,
         has: u64,
     ) -> Result<(), Violation> {
         let Role::Leader(Leader { peers, .. }) = &mut self.role else {
@@ -156,7 +156,7 @@ impl Quorum {
             received,
             is_in_flight,
         } = &mut peer.mode
-            && *index == answered
+            && *index == responded
         {
             if has > self.log.snapshot().data.len() as u64 {
                 return Err(Violation::BeyondSnapshot(has));

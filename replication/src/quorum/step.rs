@@ -74,12 +74,12 @@ impl Quorum {
             self.on_pre_vote(now, &message, (last_term, last_index), effects);
             return Ok(());
         }
-        if let Body::PreVoteAnswer { granted: true } = message.body {
-            self.on_pre_vote_answer(now, &message);
+        if let Body::PreVoteResponse { granted: true } = message.body {
+            self.on_pre_vote_response(now, &message);
             return Ok(());
         }
         if message.term < self.hard.term {
-            self.answer_the_past(&message);
+            self.respond_to_stale_term(&message);
             return Ok(());
         }
         if message.term > self.hard.term {
@@ -104,13 +104,13 @@ impl Quorum {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
         match body {
-            Body::PreVote { .. } | Body::PreVoteAnswer { .. } => {}
+            Body::PreVote { .. } | Body::PreVoteResponse { .. } => {}
             Body::Vote {
                 last_index,
                 last_term,
                 ..
             } => self.on_vote(now, from, (last_term, last_index)),
-            Body::VoteAnswer { granted } => self.on_vote_answer(now, from, granted),
+            Body::VoteResponse { granted } => self.on_vote_response(now, from, granted),
             Body::Append {
                 previous,
                 previous_term,
@@ -127,7 +127,7 @@ impl Quorum {
                     effects,
                 )?;
             }
-            Body::AppendAnswer(answer) => self.on_append_answer(now, from, answer)?,
+            Body::AppendResponse(response) => self.on_append_response(now, from, response)?,
             Body::SnapshotPart {
                 meta,
                 total,
@@ -137,8 +137,8 @@ impl Quorum {
                 self.check_leader(from)?;
                 self.on_snapshot_part(now, from, meta, total, offset, &data);
             }
-            Body::SnapshotAnswer { index, received } => {
-                self.on_snapshot_answer(now, from, index, received)?;
+            Body::SnapshotResponse { index, received } => {
+                self.on_snapshot_response(now, from, index, received)?;
             }
             Body::CampaignNow => self.on_campaign_now(now, from),
         }
@@ -146,15 +146,15 @@ impl Quorum {
     }
 
     /// Responds to a message from an earlier term, so that its sender learns the current one.
-    fn answer_the_past(&mut self, message: &Message) {
+    fn respond_to_stale_term(&mut self, message: &Message) {
         let body = match message.body {
-            Body::Vote { .. } => Body::VoteAnswer { granted: false },
-            Body::Append { previous, .. } => Body::AppendAnswer(Appended::Mismatch {
+            Body::Vote { .. } => Body::VoteResponse { granted: false },
+            Body::Append { previous, .. } => Body::AppendResponse(Appended::Mismatch {
                 previous,
                 hint: Index::ZERO,
                 hint_term: Term::default(),
             }),
-            Body::SnapshotPart { ref meta, .. } => Body::SnapshotAnswer {
+            Body::SnapshotPart { ref meta, .. } => Body::SnapshotResponse {
                 index: meta.index,
                 received: 0,
             },
@@ -178,8 +178,8 @@ impl Quorum {
         if message.from == self.id || message.from == NO_BROKER {
             return Err(Violation::Sender(message.from));
         }
-        let most = self.hard.term.0.saturating_add(MAX_TERM_STEP).min(MAX_TERM);
-        if message.term.0 > most {
+        let max = self.hard.term.0.saturating_add(MAX_TERM_STEP).min(MAX_TERM);
+        if message.term.0 > max {
             return Err(Violation::Term(message.term));
         }
         match &message.body {

@@ -204,14 +204,14 @@ impl Body {
     fn kind(&self) -> u8 {
         match self {
             Self::PreVote { .. } => 1,
-            Self::PreVoteAnswer { .. } => 2,
+            Self::PreVoteResponse { .. } => 2,
             Self::Vote { .. } => 3,
-            Self::VoteAnswer { .. } => 4,
+            Self::VoteResponse { .. } => 4,
             Self::Append { .. } => 5,
-            Self::AppendAnswer(Appended::Matched(_)) => 6,
-            Self::AppendAnswer(Appended::Mismatch { .. }) => 7,
+            Self::AppendResponse(Appended::Matched(_)) => 6,
+            Self::AppendResponse(Appended::Mismatch { .. }) => 7,
             Self::SnapshotPart { .. } => 8,
-            Self::SnapshotAnswer { .. } => 9,
+            Self::SnapshotResponse { .. } => 9,
             Self::CampaignNow => 10,
         }
     }
@@ -226,7 +226,7 @@ impl Body {
                 last_index,
                 last_term,
             } => place(last_index, last_term),
-            Self::PreVoteAnswer { granted } | Self::VoteAnswer { granted } => {
+            Self::PreVoteResponse { granted } | Self::VoteResponse { granted } => {
                 out.put_u8(u8::from(*granted));
             }
             Self::Vote {
@@ -248,8 +248,8 @@ impl Body {
                 put_count(out, entries.len());
                 entries.iter().for_each(|entry| entry.put(out));
             }
-            Self::AppendAnswer(Appended::Matched(index)) => out.put_u64_le(index.0),
-            Self::AppendAnswer(Appended::Mismatch {
+            Self::AppendResponse(Appended::Matched(index)) => out.put_u64_le(index.0),
+            Self::AppendResponse(Appended::Mismatch {
                 previous,
                 hint,
                 hint_term,
@@ -268,7 +268,7 @@ impl Body {
                 out.put_u64_le(*offset);
                 put_bytes(out, data);
             }
-            Self::SnapshotAnswer { index, received } => {
+            Self::SnapshotResponse { index, received } => {
                 out.put_u64_le(index.0);
                 out.put_u64_le(*received);
             }
@@ -282,7 +282,7 @@ impl Body {
                 last_index: Index(reader.u64()?),
                 last_term: Term(reader.u64()?),
             },
-            2 => Self::PreVoteAnswer {
+            2 => Self::PreVoteResponse {
                 granted: reader.flag()?,
             },
             3 => Self::Vote {
@@ -290,7 +290,7 @@ impl Body {
                 last_term: Term(reader.u64()?),
                 transfer: reader.flag()?,
             },
-            4 => Self::VoteAnswer {
+            4 => Self::VoteResponse {
                 granted: reader.flag()?,
             },
             5 => Self::Append {
@@ -299,10 +299,10 @@ impl Body {
                 commit: Index(reader.u64()?),
                 entries: reader.entries()?,
             },
-            6 => Self::AppendAnswer(Appended::Matched(Index(reader.u64()?))),
+            6 => Self::AppendResponse(Appended::Matched(Index(reader.u64()?))),
             7 => {
                 let (hint, hint_term) = (Index(reader.u64()?), Term(reader.u64()?));
-                Self::AppendAnswer(Appended::Mismatch {
+                Self::AppendResponse(Appended::Mismatch {
                     previous: Index(reader.u64()?),
                     hint,
                     hint_term,
@@ -314,7 +314,7 @@ impl Body {
                 offset: reader.u64()?,
                 data: reader.bytes(MAX_MESSAGE_LEN)?,
             },
-            9 => Self::SnapshotAnswer {
+            9 => Self::SnapshotResponse {
                 index: Index(reader.u64()?),
                 received: reader.u64()?,
             },

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use millrace_model::{BrokerId, LogId, PartitionId, ShardCount};
 use millrace_replication::cluster::balancer::{
-    Balancer, DirectoryLoad, LoadReport, LoadResponse, MAX_PLANNED_MOVES, Obstacle, Reason,
+    Balancer, Blocker, DirectoryLoad, LoadReport, LoadResponse, MAX_PLANNED_MOVES, Reason,
     ReplicaLoad,
 };
-use millrace_replication::cluster::{Command, Partition, PeerAnswer};
+use millrace_replication::cluster::{Command, Partition, PeerResponse};
 use world::{GIB, World};
 
 const FIRST: BrokerId = BrokerId(0);
@@ -239,8 +239,8 @@ fn nearly_full_disks_receive_nothing_until_brokers_join() {
     assert!(
         world
             .plan()
-            .obstacles
-            .contains(&Obstacle::NoSpace(BrokerId(1)))
+            .blockers
+            .contains(&Blocker::NoSpace(BrokerId(1)))
     );
     world.join(1, None);
     world.join(1, None);
@@ -357,9 +357,9 @@ fn replicas(sizes: impl Iterator<Item = u64>) -> Vec<ReplicaLoad> {
 fn the_largest_report_fits_a_message() {
     let report = LoadReport::new(Vec::new(), replicas(1..=100_000));
     assert_eq!(report.unlisted_bytes, 40_000);
-    let response = PeerAnswer::Load(report);
+    let response = PeerResponse::Load(report);
     assert!(response.to_bytes().len() < 3 << 20);
-    assert!(PeerAnswer::from_bytes(&response.to_bytes()) == Ok(response));
+    assert!(PeerResponse::from_bytes(&response.to_bytes()) == Ok(response));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch};
 use millrace_replication::partition::{
-    AlterAnswer, Assignment, BrokerStatus, InSyncState, Proposal,
+    AlterResponse, Assignment, BrokerStatus, InSyncState, Proposal,
 };
 
 /// The session timeout, after which a silent broker is fenced.
@@ -157,15 +157,15 @@ impl Controller {
         from: u32,
         broker_epoch: u64,
         proposal: &Proposal,
-    ) -> AlterAnswer {
+    ) -> AlterResponse {
         match self.check(from, broker_epoch, proposal) {
-            Err(code) => AlterAnswer::from_error(code),
+            Err(code) => AlterResponse::from_error(code),
             Ok(()) => {
                 let set: BTreeSet<u32> = proposal.in_sync.keys().map(|id| id.0).collect();
                 let left = self.in_sync.difference(&set).copied().collect();
                 self.set_in_sync(set, left);
                 let image = self.image();
-                AlterAnswer::Committed(InSyncState {
+                AlterResponse::Committed(InSyncState {
                     in_sync: image.assignment.in_sync,
                     partition_epoch: image.assignment.partition_epoch,
                 })

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use millrace_model::{BrokerId, ErrorCode, Offset};
 use millrace_replication::partition::{
-    Acks, Admission, AlterAnswer, Effect, FollowerInput, FollowerMessage, FramesHeader, Input,
+    Acks, Admission, AlterResponse, Effect, FollowerInput, FollowerMessage, FramesHeader, Input,
     LeaderInput, LeaderMessage, Proposal, ProposalId, PullClass, ReplicaSettings, Role, SessionId,
     Watermark,
 };
@@ -58,7 +58,7 @@ enum Payload {
     Altered {
         boot: u64,
         id: ProposalId,
-        answer: AlterAnswer,
+        response: AlterResponse,
     },
 }
 
@@ -267,8 +267,8 @@ impl World {
                 }
             }
             Event::AlterTimeout { node, boot, id } if self.is_boot(node, boot) => {
-                let answer = AlterAnswer::Unknown;
-                return self.input(node, Input::Leader(LeaderInput::Answered { id, answer }));
+                let response = AlterResponse::Unknown;
+                return self.input(node, Input::Leader(LeaderInput::Answered { id, response }));
             }
             Event::StreamLost { one, other } => return self.stream_lost(one, other),
             Event::Beat(node) => self.beat(node),
@@ -664,8 +664,8 @@ impl World {
                     self.input(to, Input::Assigned(image.assignment))?;
                 }
             }
-            Payload::Altered { boot, id, answer } if boot == node.boot => {
-                return self.input(to, Input::Leader(LeaderInput::Answered { id, answer }));
+            Payload::Altered { boot, id, response } if boot == node.boot => {
+                return self.input(to, Input::Leader(LeaderInput::Answered { id, response }));
             }
             Payload::ToLeader(message) => {
                 if node.replica.is_none() {
@@ -720,10 +720,10 @@ impl World {
                 broker_epoch,
                 proposal,
             } => {
-                let answer = self.controller.alter(from, broker_epoch, &proposal);
-                self.note(|| format!("controller: {proposal:?} of {from}: {answer:?}"));
+                let response = self.controller.alter(from, broker_epoch, &proposal);
+                self.note(|| format!("controller: {proposal:?} of {from}: {response:?}"));
                 let id = proposal.id;
-                self.send(CONTROLLER, from, &Payload::Altered { boot, id, answer });
+                self.send(CONTROLLER, from, &Payload::Altered { boot, id, response });
             }
             _ => {}
         }

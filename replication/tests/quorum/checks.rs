@@ -7,7 +7,7 @@ use millrace_model::{BrokerId, ErrorCode, LogId, PartitionEpoch};
 use millrace_replication::cluster::{
     Applied, BrokerState, Cluster, Command, CommandResult, ElectionKind, Partition,
 };
-use millrace_replication::quorum::{Entry, Index, ProposalId, Refused, Term};
+use millrace_replication::quorum::{Entry, Index, ProposalError, ProposalId, Term};
 
 #[derive(Default)]
 pub(crate) struct Checks {
@@ -15,7 +15,7 @@ pub(crate) struct Checks {
     /// The entry at each log index and the outcome of applying it.
     history: BTreeMap<Index, (Entry, String)>,
     acknowledged: BTreeMap<ProposalId, Index>,
-    refused_for_good: BTreeSet<ProposalId>,
+    rejected_permanently: BTreeSet<ProposalId>,
     pub(crate) proposed: BTreeMap<ProposalId, Vec<u8>>,
     pub(crate) accepted: u64,
 }
@@ -73,9 +73,9 @@ impl Checks {
         Ok(())
     }
 
-    pub(crate) fn refused(&mut self, id: ProposalId, why: &Refused) {
-        if !matches!(why, Refused::Unknown) {
-            self.refused_for_good.insert(id);
+    pub(crate) fn rejected(&mut self, id: ProposalId, reason: &ProposalError) {
+        if !matches!(reason, ProposalError::Unknown) {
+            self.rejected_permanently.insert(id);
         }
     }
 
@@ -85,7 +85,7 @@ impl Checks {
             if !self.history.contains_key(index) {
                 return Err(format!("{id:?} was acknowledged and is gone"));
             }
-            if self.refused_for_good.contains(id) {
+            if self.rejected_permanently.contains(id) {
                 return Err(format!("{id:?} was acknowledged and refused"));
             }
         }
@@ -105,7 +105,7 @@ impl Checks {
         applied: Option<&Applied>,
     ) -> Result<(), String> {
         for topic in after.topics() {
-            let least = after.min_in_sync(topic);
+            let min = after.min_in_sync(topic);
             let unclean = after.allows_unclean_leader(topic) || is_unclean(command);
             for (log, now) in topic.logs() {
                 if let Some(was) = before.partition(log) {
@@ -115,7 +115,7 @@ impl Checks {
                     }
                 }
                 if now.eligible.len() > now.replicas.len()
-                    || (least == 1 && !now.eligible.is_empty() && !now.in_sync.is_empty())
+                    || (min == 1 && !now.eligible.is_empty() && !now.in_sync.is_empty())
                 {
                     return Err(format!(
                         "{log} has eligible replicas beside a full set: {now:?}"
@@ -125,7 +125,7 @@ impl Checks {
             }
         }
         if let (Command::AlterPartitions { partitions, .. }, Some(applied)) = (command, applied)
-            && let CommandResult::Partitions(outcomes) = &applied.answer
+            && let CommandResult::Partitions(outcomes) = &applied.response
         {
             for (alter, outcome) in partitions.iter().zip(outcomes) {
                 if outcome.code != ErrorCode::None && outcome.code != ErrorCode::NewLeaderElected {

@@ -86,7 +86,7 @@ fn campaign(node: &mut Quorum, supporters: &[u32]) {
             let response = Message {
                 from: request.to,
                 to: request.from,
-                body: Body::PreVoteAnswer { granted: true },
+                body: Body::PreVoteResponse { granted: true },
                 ..request
             };
             node.handle(now, Input::Message(response), &mut Vec::new());

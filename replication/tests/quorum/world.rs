@@ -267,7 +267,7 @@ impl World {
             };
             quorum.handle(now, input, &mut effects);
             for effect in effects {
-                self.carry_out(id, effect)?;
+                self.execute(id, effect)?;
             }
             self.plan_tick(id);
             if let Some(id) = self.crash_soon.take() {
@@ -295,7 +295,7 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, id: BrokerId, effect: Effect) -> Result<(), String> {
+    fn execute(&mut self, id: BrokerId, effect: Effect) -> Result<(), String> {
         match effect {
             Effect::Persist(write) => {
                 let delay = match self.is_faulty && self.random.u32(..20) == 0 {
@@ -317,7 +317,7 @@ impl World {
             }
             Effect::Send(message) => {
                 self.send(&message);
-                let voted = matches!(message.body, Body::VoteAnswer { granted: true });
+                let voted = matches!(message.body, Body::VoteResponse { granted: true });
                 if voted && self.is_faulty && self.random.u32(..4) == 0 {
                     // A crash just after a vote is most likely to expose a lost vote.
                     self.crash_soon = Some(id);
@@ -346,8 +346,8 @@ impl World {
             }
             Effect::BecameLeader { term } => self.checks.leads(id, term),
             Effect::BecameFollower { .. } => Ok(()),
-            Effect::Refused { id, why } => {
-                self.checks.refused(id, &why);
+            Effect::Rejected { id, why: reason } => {
+                self.checks.rejected(id, &reason);
                 Ok(())
             }
             Effect::Violated { from, violation } => Err(format!(

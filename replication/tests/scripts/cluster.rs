@@ -38,18 +38,18 @@ impl Scripted for Machine {
         match *words {
             ["show"] => return self.show(),
             ["brokers"] => return self.brokers(),
-            ["unbalanced", most] => {
-                let moves = self.state.unbalanced_leaders(most.parse().unwrap());
+            ["unbalanced", max] => {
+                let moves = self.state.unbalanced_leaders(max.parse().unwrap());
                 let line = |it: &millrace_replication::cluster::LeaderMove| {
                     format!("{} to {}", self.name(it.log), it.to)
                 };
                 return moves.iter().map(line).collect();
             }
-            [what @ ("drains" | "widenings"), most] => {
-                let most = most.parse().unwrap();
+            [what @ ("drains" | "widenings"), max] => {
+                let max = max.parse().unwrap();
                 let drains = match what {
-                    "drains" => self.state.drains(most, |_, _| true),
-                    _ => self.state.widenings(3, most, |_, _| true),
+                    "drains" => self.state.drains(max, |_, _| true),
+                    _ => self.state.widenings(3, max, |_, _| true),
                 };
                 let line = |(log, target): &(LogId, Vec<BrokerId>)| {
                     format!("{} to {}", self.name(*log), list(target))
@@ -57,13 +57,16 @@ impl Scripted for Machine {
                 return drains.iter().map(line).collect();
             }
             ["empty", broker] => {
-                let refused = self.state.check_emptying(id(broker)).err();
-                return refused.iter().map(|why| format!("refused {why}")).collect();
+                let rejected = self.state.check_emptying(id(broker)).err();
+                return rejected
+                    .iter()
+                    .map(|reason| format!("refused {reason}"))
+                    .collect();
             }
             _ => {}
         }
         let lines = match self.command(words) {
-            Err(refusal) => vec![format!("refused {refusal}")],
+            Err(rejection) => vec![format!("refused {rejection}")],
             Ok(command) => self.apply(&command),
         };
         let again = Cluster::from_snapshot(&self.state.to_snapshot());
@@ -82,17 +85,17 @@ impl Machine {
         let index = Index(self.state.applied().0 + 1);
         match self.state.apply(index, command) {
             Ok(applied) => self.format_changes(&applied),
-            Err(refusal) => {
+            Err(rejection) => {
                 let same = before.topics().eq(self.state.topics())
                     && before.brokers().eq(self.state.brokers());
                 assert!(same, "a refusal changes nothing");
-                vec![format!("refused {refusal}")]
+                vec![format!("refused {rejection}")]
             }
         }
     }
 
     fn format_changes(&self, applied: &Applied) -> Vec<String> {
-        let mut lines = match &applied.answer {
+        let mut lines = match &applied.response {
             CommandResult::Done => Vec::new(),
             CommandResult::Partitions(outcomes) => {
                 let code = |outcome: &millrace_replication::cluster::PartitionOutcome| {
@@ -100,7 +103,7 @@ impl Machine {
                 };
                 outcomes.iter().map(code).collect()
             }
-            answer => vec![format!("{answer:?}")],
+            response => vec![format!("{response:?}")],
         };
         for changed in &applied.changes {
             let line = match changed {
@@ -125,7 +128,7 @@ impl Machine {
         }
     }
 
-    fn command(&mut self, words: &[&str]) -> Result<Command, millrace_replication::Refusal> {
+    fn command(&mut self, words: &[&str]) -> Result<Command, millrace_replication::Rejection> {
         let rest = words.get(2..).unwrap_or_default();
         Ok(match *words {
             ["found"] => Command::CreateCluster {
@@ -352,10 +355,10 @@ fn registration(broker: BrokerId, words: &[&str]) -> Registration {
 
 /// Feature levels as in `1-2`.
 fn levels(text: &str) -> FeatureRange {
-    let (least, most) = text.split_once('-').unwrap();
+    let (min, max) = text.split_once('-').unwrap();
     FeatureRange {
-        least: least.parse().unwrap(),
-        most: most.parse().unwrap(),
+        least: min.parse().unwrap(),
+        most: max.parse().unwrap(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
 //! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]`, `stand BROKER
 //! broker_epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
-//! refused|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
+//! rejected|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
 //! `lost BROKER`, `min N`.
 //!
 //! `fetch` subscribes the first time, with `anew`, and after a broker epoch change. Otherwise it
@@ -17,7 +17,7 @@ use millrace_model::{
     PartitionEpoch, Timestamp,
 };
 use millrace_replication::partition::{
-    Acks, AlterAnswer, Assignment, BrokerStatus, Effect, FollowerMessage, InSyncState, Leader,
+    Acks, AlterResponse, Assignment, BrokerStatus, Effect, FollowerMessage, InSyncState, Leader,
     LeaderInput, LeaderMessage, Leadership, LogEnds, LogView, Position, ProposalId,
     ReplicaSettings, SessionId, Watermark,
 };
@@ -191,13 +191,13 @@ impl Machine {
                     in_sync: state.in_sync,
                 })
             }
-            ["answer", id, answer, ..] => LeaderInput::Answered {
+            ["answer", id, response, ..] => LeaderInput::Answered {
                 id: ProposalId(number(id)),
-                answer: match answer {
-                    "refused" => AlterAnswer::NotAttempted,
-                    "unknown" => AlterAnswer::Unknown,
-                    "outdated" => AlterAnswer::Outdated,
-                    isr => AlterAnswer::Committed(state(isr)),
+                response: match response {
+                    "refused" => AlterResponse::NotAttempted,
+                    "unknown" => AlterResponse::Unknown,
+                    "outdated" => AlterResponse::Outdated,
+                    isr => AlterResponse::Committed(state(isr)),
                 },
             },
             ["compacted", end] => LeaderInput::CompactedEnd(Offset(number(end))),
@@ -290,7 +290,7 @@ pub(crate) fn show_message(message: &LeaderMessage) -> String {
         LeaderMessage::Watermark(watermark) => mark(*watermark),
         LeaderMessage::Diverging { epoch, end } => format!("epoch {epoch} ends at {end}"),
         LeaderMessage::OutOfRange { log_start } => format!("out of range, start at {log_start}"),
-        LeaderMessage::Refused(code) => format!("refused, {code}"),
+        LeaderMessage::Rejected(code) => format!("refused, {code}"),
     }
 }
 

@@ -3,7 +3,7 @@
 //! Commands: `open start=0 end=50 epochs=1@0,2@30`, `assign leader=1 epoch=3 version=4 replicas=1,2
 //! isr=1,2 [at=TIME]` (`leader=none` for no leader), `log durable=N accepted=N [start=N]`, `frames
 //! BASE..END epochs=3@50 hw=N end=N [start=N] [session=N]`, `mark hw=N end=N [start=N]`, `diverging
-//! EPOCH END`, `out_of_range START`, `refused`, `lost`, `cut END [start=N]`, `append_failed`,
+//! EPOCH END`, `out_of_range START`, `rejected`, `lost`, `cut END [start=N]`, `append_failed`,
 //! `log_failed`, `tick TIME`, `subscribe BROKER END epoch=N`. Messages belong to the latest session
 //! by default. `resubscribe` moves the replica to another stream.
 
@@ -133,7 +133,7 @@ impl Machine {
             ["out_of_range", start] => LeaderMessage::OutOfRange {
                 log_start: Offset(number(start)),
             },
-            ["refused"] => LeaderMessage::Refused(ErrorCode::UnknownLeaderEpoch),
+            ["refused"] => LeaderMessage::Rejected(ErrorCode::UnknownLeaderEpoch),
             _ => return self.other_input(words),
         };
         let number = named("session").unwrap_or(self.session);

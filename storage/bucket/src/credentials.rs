@@ -25,7 +25,7 @@ impl Variables {
         let (mut values, mut profiles) = (BTreeMap::new(), 0);
         let text = read(path)?.replace("\r\n", "\n");
         for (number, line) in (1..).zip(text.split(['\n', '\r']).map(str::trim)) {
-            let error = |why| OpenError(format!("line {number} of {} {why}", path.display()));
+            let error = |reason| OpenError(format!("line {number} of {} {reason}", path.display()));
             profiles += usize::from(line.starts_with('['));
             if profiles > 1 {
                 return Err(error("begins a second profile; only one is allowed"));
@@ -70,10 +70,10 @@ impl Variables {
             .ok_or_else(|| self.error(name, "is not set"))
     }
 
-    pub(crate) fn error(&self, name: &str, why: &str) -> OpenError {
+    pub(crate) fn error(&self, name: &str, reason: &str) -> OpenError {
         OpenError(match self {
-            Self::File(path, _) => format!("{name} {why} in {}", path.display()),
-            Self::Environment => format!("{name} {why} in the environment"),
+            Self::File(path, _) => format!("{name} {reason} in {}", path.display()),
+            Self::Environment => format!("{name} {reason} in the environment"),
         })
     }
 }

@@ -10,7 +10,7 @@ use millrace_tier::{BucketError, StoreStatus};
 const TOLERATED: u32 = 3;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -45,7 +45,7 @@ impl Health {
             }
             let pause =
                 FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(outage.failures - TOLERATED));
-            outage.next_trial = now + jittered(pause.min(LONGEST_PAUSE));
+            outage.next_trial = now + jittered(pause.min(MAX_PAUSE));
         }
         *match kind {
             Kind::Put => &mut self.counters.puts,

@@ -17,8 +17,8 @@ use crate::{Credentials, lock, random};
 const DIRECTORY: &str = "probe";
 
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-const REFUSED_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const REJECTED_PAUSE: Duration = Duration::from_secs(300);
 
 /// The result of the probe. `Passed` is final.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(crate) enum Verdict {
     Pending,
     /// No probe has completed since this time.
     Failing(Instant, BucketError),
-    Refused(String),
+    Rejected(String),
     Passed,
 }
 
@@ -60,11 +60,11 @@ async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sen
         }
         verdict.send_modify(|verdict| match verdict {
             Verdict::Pending | Verdict::Failing(..) => *verdict = Verdict::Failing(since, error),
-            Verdict::Refused(_) => pause = REFUSED_PAUSE,
+            Verdict::Rejected(_) => pause = REJECTED_PAUSE,
             Verdict::Passed => {}
         });
         sleep(jittered(pause)).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
         if matches!(options.credentials, Credentials::File(_)) || options.ca_file.is_some() {
             let requests = Arc::clone(requests);
             // The task fails only at shutdown.
@@ -92,8 +92,8 @@ async fn check(
         }
         let deleted = requests.delete(&[key.to_owned()]).await;
         verdict.send_replace(found.clone());
-        if let Verdict::Refused(why) = found {
-            return Err(BucketError::Unavailable(why));
+        if let Verdict::Rejected(reason) = found {
+            return Err(BucketError::Unavailable(reason));
         }
         deleted?;
     }
@@ -116,22 +116,22 @@ async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, Bucke
             stored => stored.map(Some),
         }
     };
-    let refused = |what| {
-        Verdict::Refused(format!(
+    let rejection = |what| {
+        Verdict::Rejected(format!(
             "the store ignores conditional writes, which tiered storage requires: {what}"
         ))
     };
-    // A retry after a lost response fails in the same way, so this is no reason to refuse.
+    // A retry after a lost response fails in the same way, so this is no reason to reject.
     let rejected = || BucketError::Unavailable("a valid conditional write was rejected".to_owned());
     let first = put(Condition::None).await?.ok_or_else(rejected)?;
     if put(Condition::Absent).await?.is_some() {
-        return Ok(refused("it created an object twice"));
+        return Ok(rejection("it created an object twice"));
     }
     put(Condition::Matches(first.clone()))
         .await?
         .ok_or_else(rejected)?;
     if put(Condition::Matches(first)).await?.is_some() {
-        return Ok(refused("it accepted an outdated version"));
+        return Ok(rejection("it accepted an outdated version"));
     }
     Ok(Verdict::Passed)
 }

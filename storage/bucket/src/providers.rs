@@ -190,12 +190,12 @@ fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
         Credentials::Instance => builder,
         Credentials::WebIdentity | Credentials::Container => return Err(unsupported()),
     };
-    let why = "the credentials are not the JSON key of a service account; federation files are not supported";
+    let reason = "the credentials are not the JSON key of a service account; federation files are not supported";
     if let Some(http) = http_for_tokens(options)? {
-        let source = built(builder.clone().with_client_options(http).build(), why)?;
+        let source = built(builder.clone().with_client_options(http).build(), reason)?;
         builder = builder.with_credentials(with_fallback(source.credentials()));
     }
-    Ok(built(builder.build(), why)?)
+    Ok(built(builder.build(), reason)?)
 }
 
 fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Client, OpenError> {
@@ -259,12 +259,12 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
     let mut builder = builder
         .with_http_connector(checksums)
         .with_credential_type(kind);
-    let why = "the account key or SAS token is malformed";
+    let reason = "the account key or SAS token is malformed";
     if let Some(http) = http_for_tokens(options)? {
-        let source = built(builder.clone().with_client_options(http).build(), why)?;
+        let source = built(builder.clone().with_client_options(http).build(), reason)?;
         builder = builder.with_credentials(with_fallback(source.credentials()));
     }
-    Ok(built(builder.build(), why)?)
+    Ok(built(builder.build(), reason)?)
 }
 
 /// Returns the options of the client that obtains tokens, or `None` if the credentials are static.
@@ -322,8 +322,8 @@ fn no_retries() -> RetryConfig {
     }
 }
 
-/// Replaces errors other than the HTTP client's with `why`, because they may quote credentials.
-fn built<S>(result: object_store::Result<S>, why: &str) -> Result<Arc<S>, OpenError> {
+/// Replaces errors other than the HTTP client's with `reason`, because they may quote credentials.
+fn built<S>(result: object_store::Result<S>, reason: &str) -> Result<Arc<S>, OpenError> {
     match result {
         Ok(client) => Ok(Arc::new(client)),
         Err(object_store::Error::Generic { source, .. }) if source.is::<reqwest::Error>() => {
@@ -332,7 +332,7 @@ fn built<S>(result: object_store::Result<S>, why: &str) -> Result<Arc<S>, OpenEr
                 crate::service::root_cause(&*source)
             )))
         }
-        Err(_) => Err(OpenError(why.to_owned())),
+        Err(_) => Err(OpenError(reason.to_owned())),
     }
 }
 
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn unusable_credentials_are_rejected_without_being_quoted() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for (url, text, why) in [
+        for (url, text, reason) in [
             ("s3://b", "", "AWS_ACCESS_KEY_ID is not set"),
             (
                 "s3://b",
@@ -372,7 +372,10 @@ mod tests {
                 ..StoreOptions::default()
             };
             let error = open(&options).err().unwrap().to_string();
-            assert!(error.contains(why) && !error.contains("SESAME"), "{error}");
+            assert!(
+                error.contains(reason) && !error.contains("SESAME"),
+                "{error}"
+            );
         }
     }
 

@@ -95,7 +95,7 @@ impl Store {
                 status.failing_for = Some(since.elapsed());
                 status.last_error = Some(error.to_string());
             }
-            Verdict::Refused(why) => status.refusal = Some(why),
+            Verdict::Rejected(reason) => status.rejection = Some(reason),
             Verdict::Pending | Verdict::Passed => {}
         }
         status
@@ -125,7 +125,7 @@ impl Store {
                 "no response to the probe".to_owned(),
             )),
             Verdict::Failing(_, error) => Err(error),
-            Verdict::Refused(why) => Err(BucketError::Unavailable(why)),
+            Verdict::Rejected(reason) => Err(BucketError::Unavailable(reason)),
         }
     }
 

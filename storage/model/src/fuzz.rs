@@ -114,9 +114,10 @@ fn check_frame(bytes: &[u8], seed: u32) {
 fn check_marker(frame: &Frame<'_>, seed: u32) {
     let header = frame.header();
     if let Some(marker) = TransactionMarker::of(&frame.batch()) {
-        let again = marker.frame(header.base_offset, header.leader_epoch, NOW, seed);
-        let again = Frame::check_stored(&again, seed).expect("a marker frame is valid");
-        assert_eq!(TransactionMarker::of(&again.batch()), Some(marker));
+        let round_tripped = marker.frame(header.base_offset, header.leader_epoch, NOW, seed);
+        let round_tripped =
+            Frame::check_stored(&round_tripped, seed).expect("a marker frame is valid");
+        assert_eq!(TransactionMarker::of(&round_tripped.batch()), Some(marker));
     }
 }
 
@@ -136,9 +137,9 @@ fn check_filtered(frame: &Frame<'_>, seed: u32) {
     {
         let left = Frame::check_stored(&out, seed).expect("the compacted frame is valid");
         assert_eq!(left.next_offset(), frame.next_offset());
-        let again = filter.filter(&left, even);
+        let round_tripped = filter.filter(&left, even);
         assert_eq!(
-            again.map(|again| (again.kept, again.removed)),
+            round_tripped.map(|round_tripped| (round_tripped.kept, round_tripped.removed)),
             Ok((filtered.kept, 0))
         );
     }
@@ -214,18 +215,21 @@ fn check_rebuilt(header: &BatchHeader, records: Records<'_>) {
         .expect("there are records");
     let rebuilt = RecordBatch::check(&rebuilt).expect("the built batch is valid");
     let mut scratch = Decompressor::new();
-    let again = rebuilt
+    let round_tripped = rebuilt
         .records(&mut scratch, LIMIT)
         .expect("uncompressed records are available");
-    for (record, again) in records.zip(again) {
+    for (record, round_tripped) in records.zip(round_tripped) {
         let record = record.expect("the records were validated");
-        let mut again = again.expect("the built batch can be read");
-        again.offset = header.base_offset.plus(again.offset.0);
-        assert!(record.headers().eq(again.headers()));
-        assert_eq!((record.key, record.value), (again.key, again.value));
+        let mut round_tripped = round_tripped.expect("the built batch can be read");
+        round_tripped.offset = header.base_offset.plus(round_tripped.offset.0);
+        assert!(record.headers().eq(round_tripped.headers()));
+        assert_eq!(
+            (record.key, record.value),
+            (round_tripped.key, round_tripped.value)
+        );
         assert_eq!(
             (record.offset, record.timestamp),
-            (again.offset, again.timestamp)
+            (round_tripped.offset, round_tripped.timestamp)
         );
     }
 }
@@ -233,8 +237,8 @@ fn check_rebuilt(header: &BatchHeader, records: Records<'_>) {
 fn repair_frame(bytes: &mut [u8], seed: u32) {
     if let Some(batch) = bytes.get_mut(FRAME_HEADER_LEN..) {
         // The padding is not part of the batch, so its length is kept as it is.
-        let stated = batch.get(8..12).and_then(|len| len.first_chunk().copied());
-        let len = stated.map_or(0, u32::from_be_bytes) as usize;
+        let declared = batch.get(8..12).and_then(|len| len.first_chunk().copied());
+        let len = declared.map_or(0, u32::from_be_bytes) as usize;
         if let Some(batch) = len.checked_add(12).and_then(|len| batch.get_mut(..len)) {
             repair_crc(batch);
         }

@@ -109,8 +109,8 @@ impl TopicSettings {
         settings.check_lags()?;
         let sets_caching = overrides.iter().any(|(name, _)| name == "write.caching");
         if settings.delays() && settings.write_caching && sets_caching {
-            let why = "must be false on a topic with delivery.delay.max.ms";
-            return Err(setting_error("write.caching", "true", why));
+            let reason = "must be false on a topic with delivery.delay.max.ms";
+            return Err(setting_error("write.caching", "true", reason));
         }
         Ok(settings)
     }
@@ -123,15 +123,15 @@ impl TopicSettings {
 
     /// Checks that `min.compaction.lag.ms` does not exceed `max.compaction.lag.ms`.
     fn check_lags(&self) -> Result<(), SettingError> {
-        let (least, most) = (self.min_compaction_lag_ms, self.max_compaction_lag_ms);
-        if least <= most {
+        let (min, max) = (self.min_compaction_lag_ms, self.max_compaction_lag_ms);
+        if min <= max {
             return Ok(());
         }
-        let why = format!("must be at most max.compaction.lag.ms, which is {most}");
+        let reason = format!("must be at most max.compaction.lag.ms, which is {max}");
         Err(setting_error(
             "min.compaction.lag.ms",
-            &least.to_string(),
-            why,
+            &min.to_string(),
+            reason,
         ))
     }
 
@@ -143,7 +143,7 @@ impl TopicSettings {
         if self.set_internal(name, value) {
             return Ok(());
         }
-        let error = |why| setting_error(name, value, why);
+        let error = |reason| setting_error(name, value, reason);
         let setting =
             SettingDefinition::find(name).ok_or_else(|| error(names::unknown(name, value)))?;
         let canonical = setting.values.canonical(value.trim());
@@ -197,7 +197,7 @@ impl TopicSettings {
 /// The maximum number of characters of a name or value that an error quotes.
 const QUOTED_CHARS: usize = 200;
 
-fn setting_error(name: &str, value: &str, why: impl Into<String>) -> SettingError {
+fn setting_error(name: &str, value: &str, reason: impl Into<String>) -> SettingError {
     // The message must fit in one Kafka string, which the value alone could fill.
     let quoted = |text: &str| match text.char_indices().nth(QUOTED_CHARS) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -206,6 +206,6 @@ fn setting_error(name: &str, value: &str, why: impl Into<String>) -> SettingErro
     SettingError {
         name: quoted(name),
         value: quoted(value),
-        why: why.into(),
+        why: reason.into(),
     }
 }

@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn invalid_names_are_rejected() {
         let too_long = "x".repeat(MAX_TOPIC_NAME_LEN + 1);
-        let refused = [
+        let rejected = [
             ("", TopicNameError::Empty),
             (".", TopicNameError::Dots),
             ("..", TopicNameError::Dots),
@@ -142,7 +142,7 @@ mod tests {
                 TopicNameError::TooLong(MAX_TOPIC_NAME_LEN + 1),
             ),
         ];
-        for (name, error) in refused {
+        for (name, error) in rejected {
             assert_eq!(TopicName::parse(name), Err(error), "{name:?}");
         }
     }

@@ -61,14 +61,14 @@ fn declared_lengths_are_not_allocated() {
         (Compression::Gzip, gzip, 512 << 10),
         (Compression::Lz4, lz4_of_one_byte(), 13 << 20),
     ];
-    for (compression, stored, most) in hostile {
+    for (compression, stored, max) in hostile {
         let mut scratch = Decompressor::new();
-        let mut refused = false;
+        let mut rejected = false;
         let cost = allocated(|| {
-            refused = scratch.decompress(compression, &stored, 1 << 30).is_err();
+            rejected = scratch.decompress(compression, &stored, 1 << 30).is_err();
         });
-        assert!(refused, "{compression}");
-        assert!(cost <= most, "{compression} allocated {cost} bytes");
+        assert!(rejected, "{compression}");
+        assert!(cost <= max, "{compression} allocated {cost} bytes");
     }
 }
 

@@ -138,10 +138,10 @@ fn compatible_adjacent_empty_frames_are_merged() {
         ..empty(20, 25, None)
     };
     assert_eq!(first.joined(&later), None);
-    let most = 10 + i32::MAX as u64;
-    assert!(first.joined(&empty(20, most, None)).is_some());
-    assert_eq!(first.joined(&empty(20, most + 1, None)), None);
-    check(&empty(10, most, None).encode(LOG.checksum_seed()));
+    let max = 10 + i32::MAX as u64;
+    assert!(first.joined(&empty(20, max, None)).is_some());
+    assert_eq!(first.joined(&empty(20, max + 1, None)), None);
+    check(&empty(10, max, None).encode(LOG.checksum_seed()));
 }
 
 #[test]

@@ -175,14 +175,14 @@ fn a_sealed_header_that_contradicts_its_batch_is_rejected() {
     records.truncate(5);
     assert_eq!(records.len(), 5);
     let bytes = stored(&records, &BatchSpec::default());
-    let refused: [(Change, &str); 5] = [
+    let rejected: [(Change, &str); 5] = [
         (|header| header.base_offset.0 += 1, "base offset"),
         (|header| header.leader_epoch.0 += 1, "leader epoch"),
         (|header| header.record_count -= 1, "record count"),
         (|header| header.last_offset_delta += 1, "last offset delta"),
         (|header| header.max_timestamp.0 += 1, "largest timestamp"),
     ];
-    for (change, field) in refused {
+    for (change, field) in rejected {
         let bytes = resealed(&bytes, change);
         let error = Frame::check_stored(&bytes, LOG.checksum_seed()).unwrap_err();
         assert_eq!(error, FrameError::Mismatch(field));
@@ -195,7 +195,7 @@ fn a_sealed_header_that_contradicts_itself_is_rejected() {
         &random_records(&mut Rng::with_seed(10), true),
         &BatchSpec::default(),
     );
-    let refused: [Change; 6] = [
+    let rejected: [Change; 6] = [
         |header| header.reserved = 1,
         |header| header.delete_horizon.0 = -1,
         |header| header.record_count = header.last_offset_delta + 2,
@@ -203,7 +203,7 @@ fn a_sealed_header_that_contradicts_itself_is_rejected() {
         |header| header.base_offset.0 = i64::MAX as u64 - u64::from(header.last_offset_delta),
         |header| header.leader_epoch.0 = 1 << 31,
     ];
-    for (at, change) in refused.into_iter().enumerate() {
+    for (at, change) in rejected.into_iter().enumerate() {
         let error = FrameHeader::parse(&resealed(&bytes, change), LOG.checksum_seed()).unwrap_err();
         assert!(
             matches!(error, FrameError::Header(_)),
@@ -252,7 +252,7 @@ fn a_write_header_that_contradicts_itself_is_rejected() {
             magic: WriteHeader::MAGIC
         }
     );
-    let refused = [
+    let rejected = [
         WriteHeader {
             durable_end: Offset(11),
             ..good
@@ -266,7 +266,7 @@ fn a_write_header_that_contradicts_itself_is_rejected() {
             ..good
         },
     ];
-    for header in refused {
+    for header in rejected {
         let error = WriteHeader::parse(&header.seal(seed), seed).unwrap_err();
         assert!(
             matches!(error, FrameError::Header(_)),

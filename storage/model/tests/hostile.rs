@@ -178,7 +178,7 @@ fn batch_of_body(body: &[u8]) -> Vec<u8> {
 fn inconsistent_records_are_rejected() {
     // attributes, timestamp, offset, key (null), value (null), no headers
     let good: &[u8] = &[0, 0, 0, 1, 1, 0];
-    let refused: [(&[u8], &str); 10] = [
+    let rejected: [(&[u8], &str); 10] = [
         (
             &[0, 0, 2, 1, 1, 0],
             "its offset does not match its position in the batch",
@@ -206,7 +206,7 @@ fn inconsistent_records_are_rejected() {
         .unpack(&mut scratch, LIMIT)
         .and_then(|records| records.survey())
         .unwrap();
-    for (body, what) in refused {
+    for (body, what) in rejected {
         let batch = batch_of_body(body);
         let batch = RecordBatch::check(&batch).unwrap();
         let error = batch
@@ -269,13 +269,13 @@ fn offsets_above_the_signed_range_are_rejected() {
 #[test]
 fn lengths_of_batches_are_bounded() {
     let good = batch_of_body(&[0, 0, 0, 1, 1, 0]);
-    for stated in [-1, 0, 48, i32::MIN, i32::MAX] {
+    for declared in [-1, 0, 48, i32::MIN, i32::MAX] {
         let mut batch = good.clone();
-        batch[8..12].copy_from_slice(&stated.to_be_bytes());
+        batch[8..12].copy_from_slice(&declared.to_be_bytes());
         let error = RecordBatch::check(&batch).unwrap_err();
         assert!(
             matches!(error, BatchError::Length { .. } | BatchError::Header(_)),
-            "{stated}: {error}"
+            "{declared}: {error}"
         );
     }
     let longer = [&good[..], &[0]].concat();

@@ -37,12 +37,12 @@ fn produce(batch: &[u8], limits: &ProduceLimits) -> Result<(), ProduceError> {
     ProducedFrame::check(&mut frame, LOG.checksum_seed(), limits, NOW).map(|_| ())
 }
 
-fn refusal(at: usize, value: &[u8]) -> ProduceError {
+fn rejection(at: usize, value: &[u8]) -> ProduceError {
     produce(&batch_with(at, value), &limits()).unwrap_err()
 }
 
-/// Like [`refusal`], but patches a valid frame, for batches that are rejected before framing.
-fn frame_refusal(at: usize, value: &[u8]) -> ProduceError {
+/// Like [`rejection`], but patches a valid frame, for batches that are rejected before framing.
+fn frame_rejection(at: usize, value: &[u8]) -> ProduceError {
     let records = random_records(&mut fastrand::Rng::with_seed(21), true);
     let mut frame = frame_of(&records, &BatchSpec::default());
     let batch = batch_with(at, value);
@@ -59,7 +59,7 @@ fn a_valid_batch_is_accepted() {
 fn broker_only_and_unknown_attributes_are_rejected() {
     for bit in 4..16 {
         let attributes: u16 = 1 << bit;
-        let error = refusal(ATTRIBUTES, &attributes.to_be_bytes());
+        let error = rejection(ATTRIBUTES, &attributes.to_be_bytes());
         assert!(
             matches!(error, ProduceError::Attribute(_)),
             "bit {bit}: {error}"
@@ -71,7 +71,7 @@ fn broker_only_and_unknown_attributes_are_rejected() {
 #[test]
 fn unknown_compressions_are_rejected() {
     for bits in 5..8_u16 {
-        let error = frame_refusal(ATTRIBUTES, &bits.to_be_bytes());
+        let error = frame_rejection(ATTRIBUTES, &bits.to_be_bytes());
         assert_eq!(
             error.code(),
             ErrorCode::UnsupportedCompressionType,
@@ -83,14 +83,14 @@ fn unknown_compressions_are_rejected() {
 #[test]
 fn other_versions_are_rejected() {
     for magic in [0_u8, 1, 3, 0xff] {
-        let error = frame_refusal(16, &[magic]);
+        let error = frame_rejection(16, &[magic]);
         assert_eq!(error.code(), ErrorCode::CorruptMessage, "{error}");
     }
 }
 
 #[test]
 fn offsets_with_gaps_are_rejected() {
-    let error = refusal(LAST_OFFSET_DELTA, &1_000_i32.to_be_bytes());
+    let error = rejection(LAST_OFFSET_DELTA, &1_000_i32.to_be_bytes());
     assert!(
         matches!(
             error,
@@ -107,10 +107,10 @@ fn offsets_with_gaps_are_rejected() {
 #[test]
 fn impossible_counts_are_rejected() {
     for count in [-1, i32::MIN, i32::MAX] {
-        let error = frame_refusal(RECORD_COUNT, &count.to_be_bytes());
+        let error = frame_rejection(RECORD_COUNT, &count.to_be_bytes());
         assert_eq!(error.code(), ErrorCode::InvalidRecord, "{count}: {error}");
     }
-    let error = frame_refusal(LAST_OFFSET_DELTA, &(-1_i32).to_be_bytes());
+    let error = frame_rejection(LAST_OFFSET_DELTA, &(-1_i32).to_be_bytes());
     assert_eq!(error.code(), ErrorCode::InvalidRecord, "{error}");
 }
 
@@ -127,7 +127,7 @@ fn a_producer_has_id_epoch_and_sequence_or_none() {
     assert_eq!(PRODUCER_ID + 8, PRODUCER_EPOCH);
     assert_eq!(PRODUCER_EPOCH + 2, BASE_SEQUENCE);
     for (id, epoch, sequence) in [(4, -1, 0), (4, 0, -1), (-2, 0, 0), (i64::MIN, 0, 0)] {
-        let error = refusal(PRODUCER_ID, &stamp(id, epoch, sequence));
+        let error = rejection(PRODUCER_ID, &stamp(id, epoch, sequence));
         assert!(matches!(error, ProduceError::Producer { .. }), "{error}");
         assert_eq!(error.code(), ErrorCode::InvalidRecord);
     }

@@ -150,7 +150,7 @@ fn overrides_apply_over_the_given_defaults() {
 
 #[test]
 fn rejections_describe_valid_values() {
-    let refused = [
+    let rejected = [
         (
             "retention.mz",
             "1",
@@ -230,10 +230,10 @@ fn rejections_describe_valid_values() {
             "must be a whole number from 1 to 9223372036854775807 milliseconds",
         ),
     ];
-    for (name, value, why) in refused {
+    for (name, value, reason) in rejected {
         let error = resolve(&[(name, value)]).unwrap_err();
-        assert_eq!(error.why, why, "{name}={value}");
-        assert_eq!(error.to_string(), format!("{name}={value}: {why}"));
+        assert_eq!(error.why, reason, "{name}={value}");
+        assert_eq!(error.to_string(), format!("{name}={value}: {reason}"));
     }
 }
 
@@ -245,10 +245,10 @@ fn a_setting_given_twice_is_rejected() {
 
 #[test]
 fn min_compaction_lag_cannot_exceed_max_lag() {
-    let lags = |least, most| {
+    let lags = |min, max| {
         resolve(&[
-            ("min.compaction.lag.ms", least),
-            ("max.compaction.lag.ms", most),
+            ("min.compaction.lag.ms", min),
+            ("max.compaction.lag.ms", max),
         ])
     };
     assert!(lags("5", "5").is_ok());

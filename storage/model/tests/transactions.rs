@@ -113,8 +113,8 @@ fn transactional_batches_are_accepted_where_transactions_are_enabled() {
     };
     let batch = transactional(Some(stamp));
     assert_eq!(validate(&batch, Transactions::Served), Ok(()));
-    let refused = validate(&batch, Transactions::Refused).unwrap_err();
-    assert!(matches!(refused, ProduceError::Attribute(_)), "{refused}");
+    let rejected = validate(&batch, Transactions::Refused).unwrap_err();
+    assert!(matches!(rejected, ProduceError::Attribute(_)), "{rejected}");
     let plain = batch_of(
         &random_records(&mut fastrand::Rng::with_seed(4), true),
         &BatchSpec::default(),
@@ -124,11 +124,11 @@ fn transactional_batches_are_accepted_where_transactions_are_enabled() {
 
 #[test]
 fn a_marker_needs_a_producer() {
-    let refused = validate(&transactional(None), Transactions::Served).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::InvalidRecord);
+    let rejected = validate(&transactional(None), Transactions::Served).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::InvalidRecord);
     assert!(
-        matches!(refused, ProduceError::Producer { .. }),
-        "{refused}"
+        matches!(rejected, ProduceError::Producer { .. }),
+        "{rejected}"
     );
 }
 
@@ -140,6 +140,6 @@ fn a_client_sends_no_marker() {
         NOW,
         LOG.checksum_seed(),
     );
-    let refused = validate(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Served);
-    assert_eq!(refused, Err(ProduceError::Attribute("control")));
+    let rejected = validate(&bytes[FRAME_HEADER_LEN..][..78], Transactions::Served);
+    assert_eq!(rejected, Err(ProduceError::Attribute("control")));
 }

@@ -1,7 +1,7 @@
 //! Collects the keys of the dirty part of a log. Does no I/O.
 
 use super::Aborted;
-use super::keys::{KeyHash, NewestOffsets, TOGETHER};
+use super::keys::{KeyHash, LOOKUP_BATCH, NewestOffsets};
 use millrace_model::{Decompressor, Frame, Offset};
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl KeyMapBuilder {
             newest: NewestOffsets::new(dirty.end.0 - dirty.start.0, memory),
             scratch: Decompressor::new(),
             from: dirty.start,
-            few: Vec::with_capacity(TOGETHER),
+            few: Vec::with_capacity(LOOKUP_BATCH),
             aborted,
         }
     }
@@ -43,7 +43,7 @@ impl KeyMapBuilder {
                 .filter(|record| record.offset >= self.from)
                 .peekable();
             while full_at.is_none() && dirty.peek().is_some() {
-                let few = dirty.by_ref().take(TOGETHER);
+                let few = dirty.by_ref().take(LOOKUP_BATCH);
                 let keyed =
                     few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
                 self.few.clear();

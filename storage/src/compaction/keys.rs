@@ -12,7 +12,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 type Slot = [u64; 3];
 
 /// The minimum table size, which ensures that a pass makes progress.
-const LEAST_SLOTS: u64 = 16;
+const MIN_SLOTS: u64 = 16;
 
 /// At most three of every this many slots are filled. A higher load factor makes probing slow.
 const FILLED_OF: u64 = 4;
@@ -22,7 +22,7 @@ const FILLED_OF: u64 = 4;
 pub(crate) struct KeyHash([u64; 2]);
 
 /// The number of keys looked up together, so that their cache misses overlap.
-pub(crate) const TOGETHER: usize = 32;
+pub(crate) const LOOKUP_BATCH: usize = 32;
 
 /// An open-addressing hash table from key hash to latest offset.
 pub(crate) struct NewestOffsets {
@@ -36,7 +36,7 @@ impl NewestOffsets {
     pub(crate) fn new(keys: u64, memory: usize) -> Self {
         let affordable = (memory / size_of::<Slot>()) as u64;
         let wanted = keys.div_ceil(FILLED_OF - 1).saturating_mul(FILLED_OF);
-        let slots = wanted.min(affordable).max(LEAST_SLOTS);
+        let slots = wanted.min(affordable).max(MIN_SLOTS);
         let random = || RandomState::new().build_hasher().finish();
         Self {
             hasher: SipHasher13::new_with_keys(random(), random()),

@@ -24,7 +24,7 @@ mod transactions;
 pub(crate) use frame_cleaner::{FilteredFrame, FrameCleaner};
 pub(crate) use key_scan::KeyMapBuilder;
 pub(crate) use keys::NewestOffsets;
-pub(crate) use plan::{Scope, SegmentInfo, next_look, scope};
+pub(crate) use plan::{Scope, SegmentInfo, next_check, scope};
 pub use ranges::{CleanedRange, RangeCleaner, RangeScan, TombstoneRules};
 pub(crate) use record_filter::RecordFilter;
 pub(crate) use rewriter::{NewestBatches, RewriteContext, Rewriter};

@@ -17,7 +17,7 @@ pub(crate) struct SegmentInfo {
     pub(crate) end: Offset,
     pub(crate) bytes: u64,
     /// The largest record timestamp, or the seal time if the records have no timestamps.
-    pub(crate) youngest: Timestamp,
+    pub(crate) newest_timestamp: Timestamp,
     /// When its first record was appended.
     pub(crate) created: Timestamp,
     pub(crate) sealed: bool,
@@ -68,7 +68,11 @@ pub(crate) fn scope(
             clean_bytes += segment.bytes;
             continue;
         }
-        if is_younger(segment.youngest, now, settings.min_compaction_lag_ms) {
+        if is_younger(
+            segment.newest_timestamp,
+            now,
+            settings.min_compaction_lag_ms,
+        ) {
             break;
         }
         let scope = scope.get_or_insert_with(|| Scope {
@@ -89,7 +93,7 @@ pub(crate) fn scope(
 
 /// Returns the next time after `now` at which a dirty segment reaches the minimum or maximum
 /// compaction lag, which changes the result of [`scope`].
-pub(crate) fn next_look(
+pub(crate) fn next_check(
     segments: impl Iterator<Item = SegmentInfo>,
     settings: &TopicSettings,
     now: Timestamp,
@@ -100,7 +104,7 @@ pub(crate) fn next_look(
     };
     let dirty = segments.filter(|segment| segment.sealed && !segment.is_clean());
     let due_times = dirty.flat_map(|segment| {
-        let young_until = after(segment.youngest, settings.min_compaction_lag_ms);
+        let young_until = after(segment.newest_timestamp, settings.min_compaction_lag_ms);
         [
             young_until,
             after(segment.created, settings.max_compaction_lag_ms),
@@ -138,7 +142,7 @@ mod tests {
             base: Offset(n * 10),
             end: Offset(n * 10 + 10),
             bytes: 100,
-            youngest: Timestamp(n as i64 * 10),
+            newest_timestamp: Timestamp(n as i64 * 10),
             created: Timestamp(n as i64 * 10),
             sealed: n + 1 < count,
             compacted_to: Offset(compacted_to.min(n * 10 + 10)),
@@ -210,20 +214,20 @@ mod tests {
 
     #[test]
     fn time_alone_can_make_a_log_due() {
-        let look = |min_compaction_lag_ms, max_compaction_lag_ms| {
+        let inspect = |min_compaction_lag_ms, max_compaction_lag_ms| {
             let settings = TopicSettings {
                 min_compaction_lag_ms,
                 max_compaction_lag_ms,
                 ..TopicSettings::default()
             };
-            next_look(log(5, 20).into_iter(), &settings, Timestamp(100)).map(|at| at.0)
+            next_check(log(5, 20).into_iter(), &settings, Timestamp(100)).map(|at| at.0)
         };
-        assert_eq!(look(0, 1000), Some(1020));
+        assert_eq!(inspect(0, 1000), Some(1020));
         assert_eq!(
-            look(75, 1000),
+            inspect(75, 1000),
             Some(105),
             "the second dirty one is too young until then"
         );
-        assert_eq!(look(0, 10), None, "it is due now");
+        assert_eq!(inspect(0, 10), None, "it is due now");
     }
 }

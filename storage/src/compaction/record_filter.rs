@@ -1,6 +1,6 @@
 //! Decides which records compaction retains. Does no I/O.
 
-use super::keys::{KeyHash, NewestOffsets, TOGETHER};
+use super::keys::{KeyHash, LOOKUP_BATCH, NewestOffsets};
 use crate::planted::{Planted, is_planted};
 use millrace_model::batch::Records;
 use millrace_model::{BatchError, Offset, Timestamp};
@@ -47,10 +47,10 @@ impl RecordFilter {
         stays: &mut Vec<bool>,
     ) -> Result<bool, BatchError> {
         let (mut records, mut has_deletion) = (records.peekable(), false);
-        let mut few = Vec::with_capacity(TOGETHER);
+        let mut few = Vec::with_capacity(LOOKUP_BATCH);
         while records.peek().is_some() {
             few.clear();
-            for record in records.by_ref().take(TOGETHER) {
+            for record in records.by_ref().take(LOOKUP_BATCH) {
                 let record = record?;
                 few.push(RecordKeyInfo {
                     key: record.key.map(|key| self.newest.hash(key)),

@@ -38,7 +38,7 @@ struct OpenWrite {
 /// Accumulates the retained frames into the bytes and index of a new segment.
 #[derive(Clone)]
 pub(crate) struct Rewriter {
-    stated: RewriteContext,
+    context: RewriteContext,
     segment: Segment,
     /// A pending empty frame, into which following empty frames may be merged.
     empty: Option<EmptyFrame>,
@@ -53,9 +53,9 @@ pub(crate) struct Rewriter {
 
 impl Rewriter {
     /// Creates a rewriter for a segment with the base offset and creation time of `first`.
-    pub(crate) fn new(first: &Segment, stated: RewriteContext, aborted: Arc<Aborted>) -> Self {
+    pub(crate) fn new(first: &Segment, context: RewriteContext, aborted: Arc<Aborted>) -> Self {
         Self {
-            stated,
+            context,
             segment: Segment::new(first.base, first.created),
             empty: None,
             out: Vec::new(),
@@ -96,7 +96,7 @@ impl Rewriter {
                 ..*frame.header()
             };
             self.out[start..start + FRAME_HEADER_LEN]
-                .copy_from_slice(&header.seal(self.stated.seed));
+                .copy_from_slice(&header.seal(self.context.seed));
         }
         self.end_frame(start);
         if frame.batch().header().attributes.is_control()
@@ -137,7 +137,7 @@ impl Rewriter {
     fn put_empty(&mut self) {
         if let Some(empty) = self.empty.take() {
             let start = self.open_write(empty.epoch, empty.base);
-            self.out.extend_from_slice(&empty.encode(self.stated.seed));
+            self.out.extend_from_slice(&empty.encode(self.context.seed));
             self.end_frame(start);
         }
     }
@@ -159,7 +159,7 @@ impl Rewriter {
     }
 
     fn end_frame(&mut self, start: usize) {
-        let header = FrameHeader::parse(&self.out[start..], self.stated.seed);
+        let header = FrameHeader::parse(&self.out[start..], self.context.seed);
         let header = header.expect("the frame was just written");
         self.segment
             .add_frame(self.out_at.plus(start), &FrameSummary::of_header(&header));
@@ -177,11 +177,11 @@ impl Rewriter {
             leader_epoch: epoch,
             next_offset: base,
             durable_end: base,
-            log_start: self.stated.log_start,
-            timestamp: self.stated.now,
+            log_start: self.context.log_start,
+            timestamp: self.context.now,
             reserved: [0; 2],
         };
-        self.out[at..at + FRAME_HEADER_LEN].copy_from_slice(&header.seal(self.stated.seed));
+        self.out[at..at + FRAME_HEADER_LEN].copy_from_slice(&header.seal(self.context.seed));
     }
 
     /// Returns the current size of the segment in bytes.
@@ -189,9 +189,9 @@ impl Rewriter {
         self.out_at.plus(self.out.len()).0
     }
 
-    /// Takes the complete blocks and their position, once at least `least` bytes are buffered.
-    pub(crate) fn take(&mut self, least: usize) -> Option<(Position, Vec<u8>)> {
-        if self.out.len() < least.max(BLOCK_LEN) {
+    /// Takes the complete blocks and their position, once at least `min` bytes are buffered.
+    pub(crate) fn take(&mut self, min: usize) -> Option<(Position, Vec<u8>)> {
+        if self.out.len() < min.max(BLOCK_LEN) {
             return None;
         }
         self.close_write();

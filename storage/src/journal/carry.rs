@@ -15,15 +15,15 @@ use millrace_model::Timestamp;
 
 /// The next write's position, the tail that it records, the serial of the source write, and the
 /// runs to copy.
-type ToCarry = (Next, (u64, u32), u64, Vec<HeldRun>);
+type RunsToMove = (Next, (u64, u32), u64, Vec<HeldRun>);
 
 impl<D: Disk> Journal<D> {
-    /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `least`
+    /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `min`
     /// blocks. Returns whether another attempt at that write is worthwhile.
     pub(super) async fn carry(
         &self,
         turn: &Turn<'_>,
-        least: u32,
+        min: u32,
         storage: &Shared<D>,
         now: Timestamp,
     ) -> Result<bool, DiskError> {
@@ -36,7 +36,7 @@ impl<D: Disk> Journal<D> {
             queue.ring.serial()
         };
         let mut serial = begin;
-        while let Some(next) = self.next_to_carry(least, begin) {
+        while let Some(next) = self.next_to_carry(min, begin) {
             self.carry_write(storage, now, serial, next).await?;
             turn.completed(serial);
             serial += 1;
@@ -47,7 +47,7 @@ impl<D: Disk> Journal<D> {
 
     /// Returns the next runs to move and their destination. Writes from serial `begin` on are
     /// excluded because they have just been moved.
-    fn next_to_carry(&self, least: u32, begin: u64) -> Option<ToCarry> {
+    fn next_to_carry(&self, min: u32, begin: u64) -> Option<RunsToMove> {
         let (queue, shape) = (&mut *self.core.queue(), self.core.label.shape);
         let (held, ring) = (&mut queue.held, &queue.ring);
         // Clear the flag before the search, because another thread can set it at any time.
@@ -61,7 +61,7 @@ impl<D: Disk> Journal<D> {
         let next = stuck.and_then(|(serial, runs)| {
             let len = runs.iter().map(|(run, _)| HEADER_LEN + run.len());
             let blocks = (HEADER_LEN + len.sum::<usize>()).div_ceil(BLOCK_LEN) as u32;
-            let next = match ring.next(blocks.max(least), tail.0) {
+            let next = match ring.next(blocks.max(min), tail.0) {
                 Next::Full => ring.next(blocks, tail.0),
                 next => next,
             };
@@ -88,7 +88,7 @@ impl<D: Disk> Journal<D> {
         storage: &Shared<D>,
         now: Timestamp,
         serial: u64,
-        (next, tail, from, runs): ToCarry,
+        (next, tail, from, runs): RunsToMove,
     ) -> Result<(), DiskError> {
         let (block, runs) = match next {
             Next::Runs { block, .. } => (block, runs),

@@ -81,14 +81,14 @@ impl Shape {
 
     /// The maximum size in blocks of a write with runs. A chunk's last block is reserved for a
     /// write that records the tail.
-    pub(crate) const fn most_blocks(self) -> u32 {
+    pub(crate) const fn max_blocks(self) -> u32 {
         self.end_of(0) - 1 - self.first_of(0)
     }
 
     /// Returns the end of the blocks that writes with runs may use in a chunk. All chunks have the
     /// same capacity, so that the contents of one fit in any other.
     pub(crate) const fn runs_end(self, chunk: u32) -> u32 {
-        self.first_of(chunk) + self.most_blocks()
+        self.first_of(chunk) + self.max_blocks()
     }
 
     /// Returns the first block after a chunk.
@@ -421,9 +421,9 @@ mod tests {
         assert_eq!(bytes[..BLOCK_LEN], bytes[BLOCK_LEN..]);
         assert_eq!(Label::decode(&bytes), Ok(LABEL));
         for at in 0..bytes.len() {
-            let mut rotten = bytes.clone();
-            rotten[at] ^= 0x20;
-            assert_eq!(Label::decode(&rotten), Ok(LABEL), "byte {at}");
+            let mut corrupted = bytes.clone();
+            corrupted[at] ^= 0x20;
+            assert_eq!(Label::decode(&corrupted), Ok(LABEL), "byte {at}");
         }
     }
 
@@ -472,9 +472,9 @@ mod tests {
         assert!(read(&bytes, LABEL.seed()).is_ok());
         assert!(read(&bytes, LABEL.seed() + 1).is_err());
         for at in 0..bytes.len() {
-            let mut rotten = bytes.clone();
-            rotten[at] ^= 4;
-            assert!(read(&rotten, LABEL.seed()).is_err(), "byte {at}");
+            let mut corrupted = bytes.clone();
+            corrupted[at] ^= 4;
+            assert!(read(&corrupted, LABEL.seed()).is_err(), "byte {at}");
         }
     }
 

@@ -5,7 +5,7 @@ use super::reader::{self, Blocks, RecoveredJournal};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
 use crate::storage::Shared;
-use crate::watch::together;
+use crate::watch::try_join_all;
 use millrace_model::Timestamp;
 use std::io;
 use std::ops::Range;
@@ -92,7 +92,7 @@ pub(super) async fn open<D: Disk>(
 }
 
 /// Like [`open`], but creates the journal if necessary.
-pub(super) async fn open_or_make<D: Disk>(
+pub(super) async fn open_or_create<D: Disk>(
     storage: &Shared<D>,
     name: u32,
     plan: &JournalPlan,
@@ -100,7 +100,7 @@ pub(super) async fn open_or_make<D: Disk>(
     if let Some(opened) = open(storage, name).await? {
         return Ok(opened);
     }
-    make(storage, name, plan).await?;
+    create(storage, name, plan).await?;
     let opened = open(storage, name).await?;
     // The disk may have been unmounted in the meantime.
     opened.ok_or_else(|| DiskError {
@@ -112,10 +112,7 @@ pub(super) async fn open_or_make<D: Disk>(
 
 /// Opens a journal that another shard has read. Every handle holds the lock, because any of them
 /// can have the last write of a killed process in flight.
-pub(super) async fn open_again<D: Disk>(
-    storage: &Shared<D>,
-    name: u32,
-) -> Result<D::File, DiskError> {
+pub(super) async fn reopen<D: Disk>(storage: &Shared<D>, name: u32) -> Result<D::File, DiskError> {
     let mode = OpenMode::Write(Durability::EachWrite);
     let file = storage.disk.open(&path(storage, name), mode).await?;
     file.lock_shared().await?;
@@ -132,7 +129,7 @@ pub(super) fn abandoned<D: Disk>(storage: &Shared<D>, name: u32) -> DiskError {
 }
 
 /// Creates an empty journal. The file gets its final name only after it is fully durable.
-async fn make<D: Disk>(
+async fn create<D: Disk>(
     storage: &Shared<D>,
     name: u32,
     plan: &JournalPlan,
@@ -165,7 +162,7 @@ async fn make<D: Disk>(
     let rest = (shape.blocks() - start) % PIECE_BLOCKS;
     let last = shape.blocks() - rest;
     let pieces = (start..last).step_by(PIECE_BLOCKS as usize);
-    together(pieces.map(|at| file.write_at(&zeros, position(at)))).await?;
+    try_join_all(pieces.map(|at| file.write_at(&zeros, position(at)))).await?;
     if rest > 0 {
         let zeros = storage.page_of(&vec![0; rest as usize * BLOCK_LEN]);
         file.write_at(&zeros, position(last)).await?;

@@ -68,8 +68,8 @@ pub(crate) struct Journal<D: Disk> {
     /// The logs with frames to submit.
     pub(super) waiting: RefCell<VecDeque<Weak<LogShared<D>>>>,
     pub(super) joined: Rc<Watch>,
-    /// Whether logs were refused since the last run was submitted.
-    pub(super) has_refused: Cell<bool>,
+    /// Whether logs were rejected since the last run was submitted.
+    pub(super) has_rejected: Cell<bool>,
     /// Whether followers are waiting for the frames of one of those logs.
     pub(super) has_followers: Cell<bool>,
     /// This shard's runs that are not known to be durable, oldest first.
@@ -125,17 +125,19 @@ impl<D: Disk> Journal<D> {
         let turn = turn.ok_or_else(|| file::abandoned(storage, name))?;
         if let Some(core) = shared.core.get() {
             turn.end();
-            let file = file::open_again(storage, name).await?;
+            let file = file::reopen(storage, name).await?;
             return Ok((
                 Self::new(file, Arc::clone(core), owns),
                 JournalReport::default(),
             ));
         }
-        let opened = file::open_or_make(storage, name, plan).await.map(|opened| {
-            let (file, core, report) = Core::new(opened, plan.epoch, shared.shards);
-            shared.core.get_or_init(|| Arc::clone(&core));
-            (Self::new(file, core, owns), report)
-        });
+        let opened = file::open_or_create(storage, name, plan)
+            .await
+            .map(|opened| {
+                let (file, core, report) = Core::new(opened, plan.epoch, shared.shards);
+                shared.core.get_or_init(|| Arc::clone(&core));
+                (Self::new(file, core, owns), report)
+            });
         turn.end();
         opened
     }
@@ -158,7 +160,7 @@ impl<D: Disk> Journal<D> {
             logs,
             waiting: RefCell::default(),
             joined: Rc::default(),
-            has_refused: Cell::default(),
+            has_rejected: Cell::default(),
             has_followers: Cell::default(),
             submitted: RefCell::default(),
             staged: RefCell::default(),

@@ -103,8 +103,8 @@ impl WriteQueue {
     /// The caller must add its runs before it releases the lock.
     pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
         if self.open.as_ref().is_none_or(|write| write.room() < len) {
-            let least = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
-            let (block, blocks) = self.place_next(least).ok()?;
+            let min = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
+            let (block, blocks) = self.place_next(min).ok()?;
             self.open_at(block, blocks);
         }
         self.open.as_mut()
@@ -178,12 +178,12 @@ impl WriteQueue {
 
     /// Closes the open write, and returns the first block and the capacity of the next write with
     /// runs. Queues a write that records the tail if one must precede it.
-    fn place_next(&mut self, least: u32) -> Result<(u32, u32), NoRoom> {
+    fn place_next(&mut self, min: u32) -> Result<(u32, u32), NoRoom> {
         loop {
             self.close_open();
-            match self.place(least)? {
+            match self.place(min)? {
                 (block, 0) => self.open_at(block, 0),
-                place => return Ok(place),
+                position => return Ok(position),
             }
         }
     }
@@ -209,9 +209,9 @@ impl WriteQueue {
         }
     }
 
-    /// Returns the first block and the capacity of a new write of at least `least` blocks. The
+    /// Returns the first block and the capacity of a new write of at least `min` blocks. The
     /// capacity is 0 if a write without runs must first record the tail.
-    fn place(&mut self, least: u32) -> Result<(u32, u32), NoRoom> {
+    fn place(&mut self, min: u32) -> Result<(u32, u32), NoRoom> {
         if self.is_suspended {
             return Err(NoRoom::NotYet);
         }
@@ -219,15 +219,15 @@ impl WriteQueue {
             return Err(NoRoom::Full);
         }
         let tail = self.tail();
-        let place = match self.ring.next(least, tail) {
+        let position = match self.ring.next(min, tail) {
             Next::Runs { block, room } => {
                 let room = room.saturating_sub(self.reserved(block));
-                (room >= least).then_some((block, room.min(self.max_write_blocks)))
+                (room >= min).then_some((block, room.min(self.max_write_blocks)))
             }
             Next::Statement { block } => Some((block, 0)),
             Next::Full => None,
         };
-        place.ok_or(match self.held.is_due() {
+        position.ok_or(match self.held.is_due() {
             true => NoRoom::NotYet,
             false => NoRoom::Full,
         })

@@ -33,7 +33,7 @@ pub(crate) struct Ring {
     /// Serial of the last write in each chunk.
     last: Vec<u64>,
     /// The tail recorded by the last write.
-    stated: u64,
+    recorded_tail: u64,
 }
 
 impl Ring {
@@ -48,7 +48,7 @@ impl Ring {
             serial: found.serial,
             head: found.head,
             last,
-            stated: found.tail,
+            recorded_tail: found.tail,
         }
     }
 
@@ -57,18 +57,18 @@ impl Ring {
         self.serial
     }
 
-    /// Places a write of at least `least` blocks, which must fit in a chunk. `tail` is the serial
+    /// Places a write of at least `min` blocks, which must fit in a chunk. `tail` is the serial
     /// of the oldest needed write.
-    pub(crate) fn next(&self, least: u32, tail: u64) -> Next {
+    pub(crate) fn next(&self, min: u32, tail: u64) -> Next {
         // Otherwise a chunk would be skipped, and a torn write in it would prevent recovery from
         // following the chain.
         assert!(
-            least <= self.shape.most_blocks(),
+            min <= self.shape.max_blocks(),
             "a write fits into the next chunk"
         );
         let chunk = self.shape.chunk_of(self.head.saturating_sub(1));
         let runs_end = self.shape.runs_end(chunk);
-        if self.head + least <= runs_end {
+        if self.head + min <= runs_end {
             return Next::Runs {
                 block: self.head,
                 room: runs_end - self.head,
@@ -77,8 +77,8 @@ impl Ring {
         let next = self.shape.after(chunk);
         let last = self.last[next as usize];
         let block = self.shape.first_of(next);
-        let room = self.shape.most_blocks();
-        match (last < self.stated, last < tail) {
+        let room = self.shape.max_blocks();
+        match (last < self.recorded_tail, last < tail) {
             (true, _) => Next::Runs { block, room },
             (false, true) if self.head < self.shape.end_of(chunk) => {
                 Next::Statement { block: self.head }
@@ -100,7 +100,7 @@ impl Ring {
         }
         let chunk = self.shape.chunk_of(self.head - 1);
         let next = self.shape.after(chunk);
-        match self.last[next as usize] < self.stated {
+        match self.last[next as usize] < self.recorded_tail {
             true => Next::Runs {
                 block: self.shape.first_of(next),
                 room: 0,
@@ -114,7 +114,7 @@ impl Ring {
     /// its position and serial.
     pub(crate) fn closed(&mut self, block: u32) {
         self.head = block;
-        self.stated = self.serial;
+        self.recorded_tail = self.serial;
         if checks_invariants() {
             self.check();
         }
@@ -126,7 +126,7 @@ impl Ring {
         let others = (0..self.shape.chunks).filter(|chunk| *chunk != current);
         let free = others.filter(|chunk| self.last[*chunk as usize] < tail);
         let rest = self.shape.runs_end(current).saturating_sub(self.head);
-        rest + free.count() as u32 * self.shape.most_blocks()
+        rest + free.count() as u32 * self.shape.max_blocks()
     }
 
     /// Records that a write of `blocks` blocks at `block` will be durable, along with its `tail`,
@@ -136,7 +136,7 @@ impl Ring {
         self.last[chunk as usize] = self.serial;
         self.head = block + blocks;
         self.serial += 1;
-        self.stated = tail;
+        self.recorded_tail = tail;
         if checks_invariants() {
             self.check();
         }
@@ -150,7 +150,7 @@ impl Ring {
             "the head must be within the file"
         );
         assert!(
-            self.stated <= self.serial,
+            self.recorded_tail <= self.serial,
             "the tail must not be ahead of the next write"
         );
         assert!(
@@ -172,10 +172,10 @@ mod tests {
             serial: 1,
             head: 2,
             last: vec![0; 3],
-            stated: 1,
+            recorded_tail: 1,
         };
         ring.check();
-        ring.stated = 2;
+        ring.recorded_tail = 2;
         ring.check();
     }
 }

@@ -187,7 +187,7 @@ impl<D: Disk> Storage<D> {
             ..JournalDrained::default()
         };
         for id in journal.logs() {
-            match bring_in(&apart, id, now).await? {
+            match destage_log(&apart, id, now).await? {
                 DrainOutcome::All => done.logs += 1,
                 DrainOutcome::Hole => {
                     journal.forget(id);
@@ -225,7 +225,7 @@ enum DrainOutcome {
 }
 
 /// Moves the journal's runs for the log `id` into its files.
-async fn bring_in<D: Disk>(
+async fn destage_log<D: Disk>(
     storage: &Rc<Shared<D>>,
     id: LogId,
     now: Timestamp,

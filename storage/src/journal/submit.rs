@@ -76,13 +76,13 @@ impl<D: Disk> Journal<D> {
         let Some(blocks) = log.journal_blocks() else {
             return false;
         };
-        // Joining takes no lock unless logs were refused, which would otherwise join again forever.
-        let is_full = || self.has_refused.get() && self.core.queue().is_full(blocks);
-        if self.has_failed() || blocks > self.most_blocks() || is_full() {
+        // Joining takes no lock unless logs were rejected, which would otherwise join again forever.
+        let is_full = || self.has_rejected.get() && self.core.queue().is_full(blocks);
+        if self.has_failed() || blocks > self.max_blocks() || is_full() {
             return false;
         }
         let is_first = self.waiting.borrow().is_empty();
-        if !log.wait_in_line(true) {
+        if !log.set_queued(true) {
             self.waiting.borrow_mut().push_back(log.downgrade());
             self.has_followers
                 .set(log.streams_writes() || !is_first && self.has_followers.get());
@@ -95,16 +95,16 @@ impl<D: Disk> Journal<D> {
     pub(crate) fn leave(&self, log: &Log<D>) {
         let log = log.downgrade();
         self.waiting.borrow_mut().retain(|it| !it.ptr_eq(&log));
-        leave_line(&log);
+        leave_queue(&log);
     }
 
     /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoRoom::NotYet`].
     pub(super) fn submit(&self, disk: &D) {
-        while let Some(least) = self.first_waiting() {
-            let room = self.core.queue().room(least);
+        while let Some(min) = self.first_waiting() {
+            let room = self.core.queue().room(min);
             match room.map(|room| self.stage(room)) {
                 Ok(true) => self.submit_staged(disk),
-                Ok(false) | Err(NoRoom::Full) => self.refuse_waiting(),
+                Ok(false) | Err(NoRoom::Full) => self.reject_waiting(),
                 Err(NoRoom::NotYet) => return,
             }
         }
@@ -152,13 +152,13 @@ impl<D: Disk> Journal<D> {
     pub(super) fn commit_staged(&self, placement: Placement) -> usize {
         let runs = &mut self.staged.borrow_mut().runs;
         let (count, start) = (runs.len(), placement.start);
-        self.has_refused.set(false);
+        self.has_rejected.set(false);
         for (run, mark, frames) in runs.drain(..) {
             let first = self.waiting.borrow_mut().pop_front();
             let log = first.and_then(|it| it.upgrade()).map(Log::from_shared);
             let log = log.expect("the staged logs are the first that wait");
-            log.give_to_journal();
-            log.wait_in_line(false);
+            log.mark_journaled();
+            log.set_queued(false);
             mark.hold(&placement.locate(run, &frames));
             self.submitted.borrow_mut().push_back(SubmittedRun {
                 log: log.downgrade(),
@@ -213,14 +213,14 @@ impl<D: Disk> Journal<D> {
         }
         self.settled.notify();
         if progress.has_failed {
-            self.refuse_waiting();
+            self.reject_waiting();
         }
     }
 
     /// Wakes the waiting logs to write their frames themselves.
-    pub(super) fn refuse_waiting(&self) {
-        self.has_refused.set(true);
-        self.waiting.take().iter().for_each(leave_line);
+    pub(super) fn reject_waiting(&self) {
+        self.has_rejected.set(true);
+        self.waiting.take().iter().for_each(leave_queue);
     }
 
     /// Returns the blocks needed by the first waiting log that can join a write.
@@ -235,27 +235,27 @@ impl<D: Disk> Journal<D> {
             let waiting = self.waiting.borrow().get(index)?.clone();
             let log = waiting.upgrade().map(Log::from_shared);
             match log.and_then(|log| log.journal_blocks().map(|blocks| (log, blocks))) {
-                Some((log, blocks)) if blocks <= self.most_blocks() => return Some((log, blocks)),
+                Some((log, blocks)) if blocks <= self.max_blocks() => return Some((log, blocks)),
                 // The log now has more than one write can hold, or writes its frames itself.
                 _ => {
                     self.waiting.borrow_mut().remove(index);
-                    leave_line(&waiting);
+                    leave_queue(&waiting);
                 }
             }
         }
     }
 
     /// The maximum size in blocks of a write with one run.
-    fn most_blocks(&self) -> u32 {
-        self.core.label.shape.most_blocks().min(SHARD_WRITE_BLOCKS)
+    fn max_blocks(&self) -> u32 {
+        self.core.label.shape.max_blocks().min(SHARD_WRITE_BLOCKS)
     }
 }
 
 /// Removes a log from the journal's queue. If it still has non-durable frames, wakes it to write
 /// them itself.
-fn leave_line<D: Disk>(log: &Weak<LogShared<D>>) {
+fn leave_queue<D: Disk>(log: &Weak<LogShared<D>>) {
     if let Some(log) = log.upgrade().map(Log::from_shared) {
-        log.wait_in_line(false);
+        log.set_queued(false);
         if log.has_volatile() {
             log.notify();
         }

@@ -122,10 +122,10 @@ impl Model {
             .needed
             .first()
             .map(|write| (write.serial, write.blocks.start));
-        let least = self.rng.u32(1..=self.label.shape.most_blocks());
+        let min = self.rng.u32(1..=self.label.shape.max_blocks());
         let (block, room) = match self
             .ring
-            .next(least, oldest.map_or(serial, |(serial, _)| serial))
+            .next(min, oldest.map_or(serial, |(serial, _)| serial))
         {
             Next::Runs { block, room } => (block, room),
             Next::Statement { block } => (block, 0),

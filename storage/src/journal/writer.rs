@@ -12,7 +12,7 @@ use super::ring::Next;
 use super::submit::Placement;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
 use crate::storage::Shared;
-use crate::sync::{across, wake_together};
+use crate::sync::{across, wake_batch};
 use crate::watch::either;
 use millrace_model::Timestamp;
 
@@ -79,16 +79,16 @@ impl<D: Disk> Journal<D> {
                 self.write_page(&page, write.block).await?;
                 let serial = write.serial;
                 self.core.queue().complete(write);
-                wake_together(|| turn.completed(serial));
+                wake_batch(|| turn.completed(serial));
                 self.settle();
-            } else if let Some(least) = self.first_waiting() {
+            } else if let Some(min) = self.first_waiting() {
                 // Carry runs for at most one lap.
                 carried += 1;
                 if carried > self.core.label.shape.chunks {
                     self.core.queue().held.set_due(false);
-                    self.refuse_waiting();
-                } else if !self.carry(turn, least, storage, now).await? {
-                    self.refuse_waiting();
+                    self.reject_waiting();
+                } else if !self.carry(turn, min, storage, now).await? {
+                    self.reject_waiting();
                 }
             }
         }
@@ -112,10 +112,10 @@ impl<D: Disk> Journal<D> {
     /// Starts a write that ends with this shard's staged runs, if nothing else is queued. Readers
     /// can share its page, which saves a copy.
     fn own_write(&self) -> Option<(QueuedWrite, Placement)> {
-        let least = self.first_waiting()?;
+        let min = self.first_waiting()?;
         let room = {
             let mut queue = self.core.queue();
-            queue.is_empty().then(|| queue.room(least))?.ok()?
+            queue.is_empty().then(|| queue.room(min))?.ok()?
         };
         if !self.stage(room) {
             return None;

@@ -57,9 +57,10 @@ impl<D: Disk> Log<D> {
             rest.start = run.next;
         }
         if backlog.len == 0 {
-            let (block, cache) = (self.place(rest.start), &self.shared.storage.cache);
+            let (block, cache) = (self.block_range(rest.start), &self.shared.storage.cache);
             backlog.max_first = block.map(|it| it.len());
-            backlog.needs_device = block.is_none_or(|it| !cache.is_at_hand(it.key, it.span.end));
+            backlog.needs_device =
+                block.is_none_or(|it| !cache.is_cached_or_loading(it.key, it.span.end));
             if let Some(block) = block.filter(|_| backlog.needs_device) {
                 backlog.min_read = block.len().saturating_sub(BESIDES_LAST_FRAME);
             }

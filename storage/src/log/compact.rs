@@ -12,27 +12,27 @@ use super::walk::Walk;
 use crate::ReadError;
 use crate::compaction::{
     Aborted, Compacted, Due, FrameCleaner, KeyMapBuilder, NewestBatches, NewestOffsets,
-    RecordFilter, Scope, Unfinished, next_look, scope,
+    RecordFilter, Scope, Unfinished, next_check, scope,
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers;
-use crate::segment::{Closing, Segment, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::watch::{Pass, yield_now};
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
 use std::sync::Arc;
 
 /// The pass yields after processing this many bytes of frames.
-const BYTES_AT_A_TIME: usize = 64 << 10;
+const BYTES_PER_STEP: usize = 64 << 10;
 
 /// The largest compressed frame that is processed on the shard's thread. It takes about 0.1 ms to
 /// read and a few times that to recompress.
-const COMPRESSED_HERE: usize = 16 << 10;
+const MAX_INLINE_COMPRESSED_LEN: usize = 16 << 10;
 
 /// The reason why a pass ends early. Work completed until then is kept.
-pub(super) enum Halt {
+pub(super) enum EarlyExit {
     Disk(DiskError),
     /// Stored data is corrupt: the segment, the position and the reason.
     Damaged(Offset, Position, String),
@@ -40,7 +40,7 @@ pub(super) enum Halt {
     BrokenOff,
 }
 
-impl From<DiskError> for Halt {
+impl From<DiskError> for EarlyExit {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
     }
@@ -103,29 +103,31 @@ impl<D: Disk> Log<D> {
         let _alone = self.shared.compaction.enter().await;
         let mut done = Compacted::default();
         match self.pass(now, memory, &mut done).await {
-            Err(Halt::Disk(error)) => return Err(error),
-            Err(Halt::Damaged(base, position, reason)) => {
+            Err(EarlyExit::Disk(error)) => return Err(error),
+            Err(EarlyExit::Damaged(base, position, reason)) => {
                 let (log, path) = (self.name(), self.path(base));
                 if self.suspect(base) {
                     tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged; compaction stops at this position");
                 }
                 done.found_damage = true;
             }
-            Ok(()) | Err(Halt::BrokenOff) => {}
+            Ok(()) | Err(EarlyExit::BrokenOff) => {}
         }
         Ok(done)
     }
 
     /// Aborts any running compaction and prevents new ones, before the log is closed.
     pub async fn stop_compaction(&self) {
-        self.shared.breaks_off.set(self.shared.breaks_off.get() + 1);
+        self.shared
+            .stop_requests
+            .set(self.shared.stop_requests.get() + 1);
         drop(self.shared.compaction.enter().await);
     }
 
     /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
     /// before any other gate.
     pub(super) async fn without_compaction(&self) -> Pass {
-        let breaks_off = &self.shared.breaks_off;
+        let breaks_off = &self.shared.stop_requests;
         breaks_off.set(breaks_off.get() + 1);
         let alone = self.shared.compaction.enter().await;
         breaks_off.set(breaks_off.get() - 1);
@@ -133,23 +135,28 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns when to check again whether compaction is due, if nothing else changes.
-    pub(super) fn next_compaction_look(&self, state: &State<D>) -> Option<Timestamp> {
+    pub(super) fn next_compaction_check(&self, state: &State<D>) -> Option<Timestamp> {
         let compacts = state.settings.cleanup_policy.compacts() && !state.is_tiered();
         let facts = state.segments.iter().map(Segment::compaction_facts);
-        let look = || next_look(facts, &state.settings, state.clock);
-        compacts.then(look).flatten()
+        let check = || next_check(facts, &state.settings, state.clock);
+        compacts.then(check).flatten()
     }
 
-    fn may_compact(&self, state: &State<D>) -> Result<(), Halt> {
-        let is_wanted = self.shared.breaks_off.get() == 0
+    fn may_compact(&self, state: &State<D>) -> Result<(), EarlyExit> {
+        let is_wanted = self.shared.stop_requests.get() == 0
             && (!state.is_tiered() || is_planted(Planted::TieredCompactedLocally));
         match is_wanted && state.latch.is_none() && state.truncating.is_none() {
             true => Ok(()),
-            false => Err(Halt::BrokenOff),
+            false => Err(EarlyExit::BrokenOff),
         }
     }
 
-    async fn pass(&self, now: Timestamp, memory: usize, done: &mut Compacted) -> Result<(), Halt> {
+    async fn pass(
+        &self,
+        now: Timestamp,
+        memory: usize,
+        done: &mut Compacted,
+    ) -> Result<(), EarlyExit> {
         let (scope, segments, now, delete_retention_ms) = {
             let mut state = self.shared.state.borrow_mut();
             state.pass_to(now);
@@ -167,7 +174,7 @@ impl<D: Disk> Log<D> {
         let (newest, covered_to) = newest.await?;
         let covered = segments.partition_point(|segment| segment.base < covered_to);
         let sources = &segments[..covered];
-        let last = sources.last().ok_or(Halt::BrokenOff)?;
+        let last = sources.last().ok_or(EarlyExit::BrokenOff)?;
         let closing = self.closing_of(last).await?;
         let producers = producers::decode(&closing.producers).unwrap_or_default();
         let tombstones_from = self.shared.tombstones_from.get();
@@ -203,7 +210,7 @@ impl<D: Disk> Log<D> {
         &self,
         segments: &[Segment],
         done: &mut Compacted,
-    ) -> Result<Aborted, Halt> {
+    ) -> Result<Aborted, EarlyExit> {
         let start = segments.first().map_or(Offset::ZERO, |first| first.base);
         let end = segments.last().map_or(Offset::ZERO, |last| last.end);
         match self.aborted_transactions(start..end).await {
@@ -211,11 +218,11 @@ impl<D: Disk> Log<D> {
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. }) => {
                 done.found_damage = true;
-                Err(Halt::BrokenOff)
+                Err(EarlyExit::BrokenOff)
             }
             Err(
                 ReadError::OutOfRange { .. } | ReadError::Evicted { .. } | ReadError::Remote(_),
-            ) => Err(Halt::BrokenOff),
+            ) => Err(EarlyExit::BrokenOff),
         }
     }
 
@@ -227,7 +234,7 @@ impl<D: Disk> Log<D> {
         segments: &[Segment],
         aborted: &Arc<Aborted>,
         memory: usize,
-    ) -> Result<(NewestOffsets, Offset), Halt> {
+    ) -> Result<(NewestOffsets, Offset), EarlyExit> {
         let mut end = segments.last().map_or(scope.dirty_from, |last| last.end);
         let mut survey = FrameProcessor::new(KeyMapBuilder::new(
             scope.dirty_from..end,
@@ -238,7 +245,7 @@ impl<D: Disk> Log<D> {
             let mut walk = self.walk(segment).await?;
             while let Some(frame) = walk.next().await? {
                 if let Some(full_at) = self
-                    .work_on(&frame, &mut survey, KeyMapBuilder::note)
+                    .process_frame(&frame, &mut survey, KeyMapBuilder::note)
                     .await?
                 {
                     end = full_at;
@@ -252,15 +259,15 @@ impl<D: Disk> Log<D> {
 
     /// Processes a frame, on another thread if that may be slow. Yields periodically and checks
     /// whether the pass may continue.
-    pub(super) async fn work_on<T: Send + 'static, R: Send + 'static>(
+    pub(super) async fn process_frame<T: Send + 'static, R: Send + 'static>(
         &self,
         frame: &Frame<'_>,
         with: &mut FrameProcessor<T>,
         work: fn(&mut T, &Frame<'_>) -> R,
-    ) -> Result<R, Halt> {
+    ) -> Result<R, EarlyExit> {
         let mut tool = with.tool.take().expect("the processor was returned");
         let is_compressed = frame.batch().compression() != Compression::None;
-        let result = if is_compressed && frame.len() > COMPRESSED_HERE {
+        let result = if is_compressed && frame.len() > MAX_INLINE_COMPRESSED_LEN {
             let (bytes, seed) = (frame.bytes().to_vec(), self.shared.id.checksum_seed());
             let apart = self.shared.storage.disk.apart(move || {
                 let frame =
@@ -277,7 +284,7 @@ impl<D: Disk> Log<D> {
             result
         };
         with.worked += frame.len();
-        if is_compressed || with.worked >= BYTES_AT_A_TIME {
+        if is_compressed || with.worked >= BYTES_PER_STEP {
             with.worked = 0;
             yield_now().await;
             self.may_compact(&self.shared.state.borrow())?;
@@ -285,14 +292,14 @@ impl<D: Disk> Log<D> {
         Ok(result)
     }
 
-    pub(super) async fn walk(&self, segment: &Segment) -> Result<Walk<D>, Halt> {
+    pub(super) async fn walk(&self, segment: &Segment) -> Result<Walk<D>, EarlyExit> {
         let file = self.file_as(self.key_of(segment)).await?;
-        let file = file.ok_or(Halt::BrokenOff)?;
+        let file = file.ok_or(EarlyExit::BrokenOff)?;
         Ok(Walk::new(file, self.shared.id.checksum_seed(), segment))
     }
 
     /// Reads the log's state at the end of a sealed segment from its footer.
-    pub(super) async fn closing_of(&self, segment: &Segment) -> Result<Closing, Halt> {
+    pub(super) async fn closing_of(&self, segment: &Segment) -> Result<SegmentEndState, EarlyExit> {
         let Stage::Sealed {
             footer_at,
             footer_len,
@@ -302,16 +309,20 @@ impl<D: Disk> Log<D> {
             panic!("only sealed segments are compacted");
         };
         let file = self.file_as(self.key_of(segment)).await?;
-        let page = file.ok_or(Halt::BrokenOff)?;
+        let page = file.ok_or(EarlyExit::BrokenOff)?;
         let page = page.read_at(footer_at.0, footer_len as usize).await?;
         let (seed, base) = (self.shared.id.checksum_seed(), segment.base);
         match Footer::decode(page.as_ref(), seed, base, segment.end) {
-            Ok(footer) => Ok(Closing {
+            Ok(footer) => Ok(SegmentEndState {
                 open_from: footer.index.transactions.open_from(),
                 epochs: footer.epochs,
                 producers: footer.producers,
             }),
-            Err(error) => Err(Halt::Damaged(base, footer_at, format!("footer: {error}"))),
+            Err(error) => Err(EarlyExit::Damaged(
+                base,
+                footer_at,
+                format!("footer: {error}"),
+            )),
         }
     }
 }

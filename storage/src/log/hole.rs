@@ -35,33 +35,38 @@ impl<D: Disk> Log<D> {
     async fn write_behind_hole(&self) -> Result<(), DiskError> {
         self.write_all().await?;
         let bytes = self.behind_hole().await?;
-        let place = self.shared.state.borrow().appender.written().clone();
+        let position = self.shared.state.borrow().appender.written().clone();
         let has_file = {
             let state = self.shared.state.borrow();
-            let segment = state.segment(place.segment);
+            let segment = state.segment(position.segment);
             segment.is_some_and(|segment| segment.has_file)
         };
         if !has_file {
             let mode = OpenMode::CreateNew(Durability::OnSync);
             let disk = &self.shared.storage.disk;
-            match disk.open(&self.path(place.segment), mode).await {
+            match disk.open(&self.path(position.segment), mode).await {
                 Err(error) if error.source.kind() != std::io::ErrorKind::AlreadyExists => {
                     return Err(error);
                 }
                 _ => disk.sync_dir(&self.shared.dir).await?,
             }
         }
-        let file = self.file(place.segment, Use::WriteOnSync).await?;
+        let file = self.file(position.segment, Use::WriteOnSync).await?;
         let page = self.shared.storage.page_of(&bytes);
-        file.write_at(&page, place.position.block_ceil().0).await?;
+        file.write_at(&page, position.position.block_ceil().0)
+            .await?;
         file.sync().await
     }
 
     /// Builds the block-aligned bytes to write after the log's end.
     async fn behind_hole(&self) -> Result<Vec<u8>, DiskError> {
-        let (seed, stated, mut next) = {
+        let (seed, header_state, mut next) = {
             let state = self.shared.state.borrow();
-            (state.seed, state.stated(), state.appender.written().offset)
+            (
+                state.seed,
+                state.header_state(),
+                state.appender.written().offset,
+            )
         };
         let journal = self.shared.storage.journal();
         let journal = journal.expect("a hole implies that the log has a journal");
@@ -83,11 +88,11 @@ impl<D: Disk> Log<D> {
                 magic: WriteHeader::MAGIC,
                 checksum: 0,
                 frames_len: u32::try_from(part.range.len()).expect("a run is short"),
-                leader_epoch: stated.epoch,
+                leader_epoch: header_state.epoch,
                 next_offset: part.base,
                 durable_end: part.base,
-                log_start: stated.log_start,
-                timestamp: stated.now,
+                log_start: header_state.log_start,
+                timestamp: header_state.now,
                 reserved: [0; 2],
             };
             bytes.extend(header.seal(seed));

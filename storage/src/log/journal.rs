@@ -113,7 +113,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Sets whether the log is in the journal's queue, and returns the previous value.
-    pub(crate) fn wait_in_line(&self, waits: bool) -> bool {
+    pub(crate) fn set_queued(&self, waits: bool) -> bool {
         self.shared.waits.replace(waits)
     }
 
@@ -148,11 +148,11 @@ impl<D: Disk> Log<D> {
     /// have [`Log::journal_blocks`].
     pub(crate) fn copy_for_journal(&self, out: &mut Vec<u8>) -> (JournalRun, Arc<LogProgress>) {
         let state = self.shared.state.borrow();
-        state.appender.copy_ungiven(out);
+        state.appender.copy_unjournaled(out);
         let run = JournalRun {
             log: self.shared.id,
             generation: state.generation,
-            base: state.appender.next_to_give(),
+            base: state.appender.next_to_journal(),
             next: state.appender.accepted().offset,
             in_log: state.appender.in_log(),
         };
@@ -162,8 +162,8 @@ impl<D: Disk> Log<D> {
 
     /// Records that the frames of [`Log::copy_for_journal`] have a place in a write. The log must
     /// not have changed in between.
-    pub(crate) fn give_to_journal(&self) {
-        self.shared.state.borrow_mut().appender.give();
+    pub(crate) fn mark_journaled(&self) {
+        self.shared.state.borrow_mut().appender.mark_journaled();
     }
 
     /// Notifies the log that a run, whose frames are at `range` in `page`, has a place in a write.
@@ -272,7 +272,7 @@ impl<D: Disk> Log<D> {
     /// truncations, the runs of the last generation cannot contradict the log.
     pub(super) async fn adopt_generation(
         &self,
-        stated_start: Option<Offset>,
+        declared_start: Option<Offset>,
     ) -> Result<(), DiskError> {
         let (storage, id) = (&self.shared.storage, self.shared.id);
         let journal = storage.journal().filter(|_| self.generation() == 0);
@@ -281,7 +281,7 @@ impl<D: Disk> Log<D> {
         };
         tracing::warn!(log = %id, "log-start is missing or damaged; replaying the log's latest journal records");
         let mut file = self.shared.state.borrow().start_file();
-        (file.generation, file.log_start) = (generation, stated_start.unwrap_or(file.log_start));
+        (file.generation, file.log_start) = (generation, declared_start.unwrap_or(file.log_start));
         storage
             .replace_start_file(&self.shared.dir, id.checksum_seed(), &file)
             .await?;
@@ -317,20 +317,20 @@ impl<D: Disk> Log<D> {
 
     /// Records the offsets from the log end up to `to` as lost, and covers them with empty frames.
     pub(super) async fn skip_to(&self, to: Offset) -> Result<(), DiskError> {
-        let (seed, mut lost, place) = {
+        let (seed, mut lost, position) = {
             let state = self.shared.state.borrow();
-            let place = state.appender.accepted().clone();
-            (state.seed, state.lost.clone(), place)
+            let position = state.appender.accepted().clone();
+            (state.seed, state.lost.clone(), position)
         };
-        let from = place.offset;
+        let from = position.offset;
         let skipped = self.shared.state.borrow().clock;
         // Drop any entry left by a skip that a crash interrupted.
         lost.retain(|known| known.to <= from || to <= known.from);
         lost.push(Lost {
             from,
             to,
-            segment: place.segment,
-            position: place.position,
+            segment: position.segment,
+            position: position.position,
             bytes: 0,
             skipped,
         });
@@ -394,13 +394,13 @@ impl<D: Disk> Log<D> {
     /// Latches the log because acknowledged records are missing at its end.
     fn misses(&self, offset: Offset, reason: &str) {
         let mut state = self.shared.state.borrow_mut();
-        let place = state.appender.accepted().clone();
-        let file = segment_name(place.segment);
+        let position = state.appender.accepted().clone();
+        let file = segment_name(position.segment);
         tracing::error!(log = %self.name(), %offset, reason, "the log is damaged at its end");
         state.latch = Some(Latch::Damaged {
             offset,
             file: file.into(),
-            position: place.position,
+            position: position.position,
         });
     }
 }
@@ -414,14 +414,14 @@ impl<D: Disk> State<D> {
         let is_sound = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
         let is_member =
             self.mark.is_some() && self.generation != 0 && self.writes == Writes::Running;
-        is_member && is_alone && is_sound && self.appender.may_give()
+        is_member && is_alone && is_sound && self.appender.has_frames_to_journal()
     }
 
     /// Records that everything below `end` is durable in the journal.
     fn journaled(&mut self, end: Offset) {
         self.appender.advance_durable(end);
         self.producers.confirm_below(self.appender.durable());
-        self.commit_again();
+        self.reapply_commit();
     }
 
     /// Appends the frames of a durable journal run, starting at the log end.

@@ -83,7 +83,7 @@ impl<D: Disk> Log<D> {
 impl<D: Disk> State<D> {
     /// Tracks the boundary frame of the open append buffer. The first frame of a write is never
     /// one, because the write would store no frame.
-    pub(super) fn note_boundary(&mut self, frame: &FrameSummary, placed: FramePlacement) {
+    pub(super) fn record_boundary(&mut self, frame: &FrameSummary, placed: FramePlacement) {
         if placed.write_at.is_some() {
             self.boundary = None;
         } else if placed.frame_at <= placed.frame_at.plus(frame.len).block_floor() {
@@ -104,7 +104,7 @@ impl<D: Disk> State<D> {
                 && self.unsynced_since.is_some_and(|it| self.is_nearly_due(it))
                 && self.age_ms(frame.accepted) < flush_ms / RECENT_PART
                 && (write.base..write.next).contains(&frame.base)
-                && frame.base >= self.appender.next_to_give()
+                && frame.base >= self.appender.next_to_journal()
                 && write.end.in_block() > 0
         })
     }

@@ -51,7 +51,7 @@ impl BlockRange {
 impl<D: Disk> Log<D> {
     /// Locates the block that contains `offset`, if its segment's index is in memory and the block
     /// has been written.
-    pub(super) fn place(&self, offset: Offset) -> Option<BlockRange> {
+    pub(super) fn block_range(&self, offset: Offset) -> Option<BlockRange> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
         let data_end = written_part(&state, segment);
@@ -68,42 +68,45 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Extends `place` with the following blocks, up to `bytes`, stopping at one that is cached or
+    /// Extends `block_range` with the following blocks, up to `bytes`, stopping at one that is cached or
     /// loading.
-    pub(super) fn extended(&self, mut place: BlockRange, bytes: usize) -> BlockRange {
+    pub(super) fn extended(&self, mut block_range: BlockRange, bytes: usize) -> BlockRange {
         let (state, storage) = (self.shared.state.borrow(), &self.shared.storage);
-        let Some(segment) = state.segment(place.key.segment.base) else {
-            return place;
+        let Some(segment) = state.segment(block_range.key.segment.base) else {
+            return block_range;
         };
         let Some(index) = &segment.index else {
-            return place;
+            return block_range;
         };
         let limit = storage.limits.read_cache_bytes / STRETCHES_IN_CACHE;
         let limit = bytes.min(STRETCH_LEN).min(limit);
         let data_end = written_part(&state, segment);
-        while let Some(next) = index.block(place.end(), data_end) {
+        while let Some(next) = index.block(block_range.end(), data_end) {
             let key = BlockKey {
                 number: next.number,
-                ..place.key
+                ..block_range.key
             };
             let is_written = next.start < next.end;
             if !is_written
-                || next.end.since(place.span.start) > limit
-                || storage.cache.is_at_hand(key, next.end)
+                || next.end.since(block_range.span.start) > limit
+                || storage.cache.is_cached_or_loading(key, next.end)
             {
                 break;
             }
-            place.span.end = next.end;
-            place.blocks += 1;
+            block_range.span.end = next.end;
+            block_range.blocks += 1;
         }
-        place
+        block_range
     }
 
     /// Returns the first offset after these blocks.
-    pub(super) fn behind(&self, place: &BlockRange) -> Option<Offset> {
+    pub(super) fn behind(&self, block_range: &BlockRange) -> Option<Offset> {
         let state = self.shared.state.borrow();
-        let segment = state.segment(place.key.segment.base)?;
-        let next = segment.index.as_ref()?.block(place.end(), segment.data_end);
+        let segment = state.segment(block_range.key.segment.base)?;
+        let next = segment
+            .index
+            .as_ref()?
+            .block(block_range.end(), segment.data_end);
         Some(next.map_or(segment.end, |block| block.base))
     }
 
@@ -116,20 +119,20 @@ impl<D: Disk> Log<D> {
     ) -> Result<Rc<Stretch<D>>, ReadError> {
         loop {
             self.ensure_index(offset).await?;
-            let Some(block) = self.place(offset) else {
+            let Some(block) = self.block_range(offset) else {
                 return Err(self.gone(offset));
             };
             let cache = &self.shared.storage.cache;
             if let Some(stretch) = cache.find(block.key, block.span.end) {
                 return Ok(stretch);
             }
-            let place = self.extended(block, bytes);
-            match cache.turn(place.key, place.end()) {
+            let block_range = self.extended(block, bytes);
+            match cache.turn(block_range.key, block_range.end()) {
                 LoadOrWait::Wait(changed) => changed.await,
                 LoadOrWait::Load(loading) => {
-                    let loaded = match self.load(&place).await {
+                    let loaded = match self.load(&block_range).await {
                         // The damage may be in a later block and not affect the requested one.
-                        Err(_) if place.blocks > 1 => self.load(&block).await,
+                        Err(_) if block_range.blocks > 1 => self.load(&block).await,
                         loaded => loaded,
                     };
                     let stretch = match loaded {
@@ -156,10 +159,13 @@ impl<D: Disk> Log<D> {
 
     /// Reads blocks and validates every header and batch in them. Returns `None` if the segment has
     /// changed since they were located.
-    pub(super) async fn load(&self, place: &BlockRange) -> Result<Option<Stretch<D>>, ReadError> {
-        let (base, span) = (place.key.segment.base, place.span);
+    pub(super) async fn load(
+        &self,
+        block_range: &BlockRange,
+    ) -> Result<Option<Stretch<D>>, ReadError> {
+        let (base, span) = (block_range.key.segment.base, block_range.span);
         let at = span.start.block_floor();
-        let Some(file) = self.file_as(place.key.segment).await? else {
+        let Some(file) = self.file_as(block_range.key.segment).await? else {
             return Ok(None);
         };
         let PartialRead { page, error } = self
@@ -168,7 +174,7 @@ impl<D: Disk> Log<D> {
             .read_partial(&file, at.0, span.end.block_ceil().since(at))
             .await?;
         let runs = self.check_blocks(page.as_ref(), at, span);
-        if runs.is_err() && self.was_cut(place.key.segment).await {
+        if runs.is_err() && self.was_cut(block_range.key.segment).await {
             return Ok(None);
         }
         let runs = runs.map_err(|(position, stop)| match &error {
@@ -176,10 +182,10 @@ impl<D: Disk> Log<D> {
             None => self.damaged(base, position, &stop),
         })?;
         Ok(Some(Stretch {
-            key: place.key,
+            key: block_range.key,
             page,
             runs,
-            blocks: place.blocks,
+            blocks: block_range.blocks,
             end: span.end,
             ahead: Cell::default(),
             passes: Cell::default(),
@@ -189,7 +195,7 @@ impl<D: Disk> Log<D> {
     /// Reads the frame that starts at `from` from a block that is damaged elsewhere. The result is
     /// not cached.
     pub(super) async fn load_beside_damage(&self, from: Offset) -> Option<(D::Page, Run)> {
-        let BlockRange { key, span, .. } = self.place(from)?;
+        let BlockRange { key, span, .. } = self.block_range(from)?;
         let at = span.start.block_floor();
         let file = self.file_as(key.segment).await.ok()??;
         let len = span.end.block_ceil().since(at);
@@ -221,7 +227,7 @@ impl<D: Disk> Log<D> {
     /// Whether a truncation changed the segment's file during the read, which explains an apparent
     /// corruption. Waits for a truncation in progress.
     async fn was_cut(&self, key: SegmentKey) -> bool {
-        while self.shared.state.borrow().is_being_cut() {
+        while self.shared.state.borrow().is_truncation_pending() {
             self.changed().await;
         }
         !self.is_current(key)

@@ -14,7 +14,7 @@ use crate::footer::Footer;
 use crate::layout::start_marker_name;
 use crate::planted::{Planted, is_planted};
 use crate::producers::{self, Producers};
-use crate::retention::{self, Expired, SegmentFacts};
+use crate::retention::{self, Expired, SegmentProperties};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
 use crate::watch::Pass;
@@ -129,9 +129,9 @@ impl<D: Disk> Log<D> {
             .filter(|s| !s.is_sealed() && s.end > s.base);
         let seal = open.map(|segment| after(segment.created, state.segment_age_ms()));
         let outgrown = (state.is_outgrown || state.tiering.is_changed)
-            .then_some(state.last_now.max(state.remove_again_at));
+            .then_some(state.last_now.max(state.retry_removal_at));
         let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
-        let compact = self.next_compaction_look(&state);
+        let compact = self.next_compaction_check(&state);
         let near = |at: &Timestamp| at.0 < i64::MAX;
         [flush, seal, outgrown, release, compact]
             .into_iter()
@@ -531,10 +531,10 @@ impl<D: Disk> Log<D> {
 
 /// Returns the facts by which a segment expires. The evicted records before it expire with it, so
 /// it counts as no older than they may be.
-fn facts_for_expiry<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentFacts {
+fn facts_for_expiry<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentProperties {
     let mut facts = segment.facts();
     if state.has_evicted() {
-        facts.youngest = facts.youngest.max(state.tiering.head.newest);
+        facts.newest_timestamp = facts.newest_timestamp.max(state.tiering.head.newest);
     }
     facts
 }

@@ -11,7 +11,7 @@
 //! | `read` | reads from the tail cache, the read cache and the files |
 //! | `handles` | segment files and their cache keys |
 //! | `load` | loads indexes and stretches of blocks |
-//! | `ahead` | read-ahead |
+//! | `read_ahead` | read-ahead |
 //! | `backlog` | estimates the size and cost of a read |
 //! | `remote` | serves frames that were read from an object store |
 //! | `recover` | opens a log and detects torn writes and damage |
@@ -41,7 +41,6 @@
 //! changes the older segments or the log-start file holds the `changes` gate. The `compaction` gate
 //! is acquired before both.
 
-mod ahead;
 mod backlog;
 mod cached;
 mod compact;
@@ -56,6 +55,7 @@ mod maintain;
 mod mirror;
 mod prepare;
 mod read;
+mod read_ahead;
 mod rebuild;
 mod recover;
 mod relocate;
@@ -79,7 +79,7 @@ mod write;
 use crate::disk::Disk;
 use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
-use crate::retention::Why;
+use crate::retention::DeletionCause;
 use crate::storage::{Copies, RecoveryReport, Shared};
 use crate::switchable::Switchable;
 use crate::tail::Tail;
@@ -172,7 +172,7 @@ pub struct Maintained {
     /// emptied.
     pub records: u64,
     /// The reason for the deletion.
-    pub why: Why,
+    pub why: DeletionCause,
     /// Segments removed because the bucket has their records.
     pub evicted: usize,
     /// Whether data was flushed.
@@ -215,7 +215,7 @@ pub(crate) struct LogShared<D: Disk> {
     changes: Rc<Gate>,
     compaction: Rc<Gate>,
     /// The number of tasks that want compaction to stop.
-    breaks_off: Cell<usize>,
+    stop_requests: Cell<usize>,
     /// See [`Log::keep_tombstones_from`].
     tombstones_from: Cell<Offset>,
     /// Whether the log is queued for the journal's next write.
@@ -276,7 +276,7 @@ impl<D: Disk> Log<D> {
         let (recovered, report) =
             recover::recover(storage, &dir, seed, now, settings.tiers(), None).await?;
         let written = recovered.appender.written().offset;
-        let stated_start = recovered.stated_start;
+        let declared_start = recovered.stated_start;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {
             id,
@@ -292,7 +292,7 @@ impl<D: Disk> Log<D> {
             ahead: Rc::default(),
             changes: Rc::default(),
             compaction: Rc::default(),
-            breaks_off: Cell::default(),
+            stop_requests: Cell::default(),
             tombstones_from: Cell::new(Offset(u64::MAX)),
             waits: Cell::default(),
         };
@@ -300,7 +300,7 @@ impl<D: Disk> Log<D> {
             shared: Rc::new(shared),
         };
         if copies == Copies::One {
-            log.adopt_generation(stated_start).await?;
+            log.adopt_generation(declared_start).await?;
         }
         log.replay_at_open().await?;
         Ok((log, report))
@@ -633,7 +633,7 @@ impl<D: Disk> Log<D> {
             self.shared.ahead.enter().await,
             self.shared.changes.enter().await,
         );
-        self.take_back();
+        self.roll_back();
         self.shared
             .storage
             .cache
@@ -648,7 +648,7 @@ impl<D: Disk> Log<D> {
     /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
         self.shared.state.borrow_mut().shut(reason);
-        self.take_back();
+        self.roll_back();
     }
 
     /// Latches the log permanently without holding the device gate. A write in flight completes,
@@ -657,13 +657,13 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow_mut().shut(reason);
         match self.shared.device.is_taken() {
             true => self.shared.watch.notify(),
-            false => self.take_back(),
+            false => self.roll_back(),
         }
     }
 
     /// Rolls back the unwritten frames. No write may be in flight.
-    fn take_back(&self) {
-        self.shared.state.borrow_mut().take_back_unacknowledged();
+    fn roll_back(&self) {
+        self.shared.state.borrow_mut().roll_back_unacknowledged();
         self.after_taking_back();
     }
 

@@ -356,9 +356,9 @@ impl<D: Disk> Log<D> {
                 .appender
                 .copy_buffered(from, select);
         }
-        let place = self.place(from)?;
+        let block_range = self.block_range(from)?;
         let cache = &self.shared.storage.cache;
-        let stretch = cache.find(place.key, place.span.end)?;
+        let stretch = cache.find(block_range.key, block_range.span.end)?;
         let taken = take(&stretch.page, stretch.find(from)?)?;
         if stretch.ends_at(taken.1.next) {
             cache.passed(&stretch);

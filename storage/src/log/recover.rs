@@ -25,7 +25,7 @@ use crate::position::Position;
 use crate::producers::{self, Producers};
 use crate::recovery::{Decision, Finding, Role, Truncation, decide};
 use crate::scan::Item;
-use crate::segment::{Closing, Segment, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::space::Space;
 use crate::start_file::{MAX_START_FILE_LEN, StartFile};
 use crate::storage::{RecoveryReport, Shared};
@@ -113,8 +113,8 @@ pub(crate) async fn recover<D: Disk>(
     recovery.read_start_file().await?;
     recovery.read_lost_file().await?;
     let files = recovery.read_trailers(bases).await?;
-    let files = recovery.leave_out_merged(files).await?;
-    let files = recovery.leave_out(files).await?;
+    let files = recovery.exclude_merged(files).await?;
+    let files = recovery.exclude_obsolete(files).await?;
     let mut files = recovery.close_gaps(files).await?;
     recovery.list_segments(&files);
     let mut state = recovery.replay().await?;
@@ -316,7 +316,7 @@ impl<D: Disk> Recovery<'_, D> {
     ) -> Result<Finding, DiskError> {
         let mut beyond = self
             .storage
-            .look_beyond(file, self.seed, &scanned.scanner)
+            .examine_remainder(file, self.seed, &scanned.scanner)
             .await?;
         beyond.is_unreadable |= scanned.read_error.is_some();
         Ok(Finding {
@@ -340,12 +340,12 @@ impl<D: Disk> Recovery<'_, D> {
             Decision::Keep => Ok(()),
             Decision::Cut => self.cut(n).await,
             Decision::Reseal => self.reseal(n, epochs, producers).await,
-            Decision::Refuse => {
+            Decision::Reject => {
                 let reason = match finding.beyond.is_unreadable {
                     true => "a block cannot be read".to_owned(),
                     false => finding.stop.to_string(),
                 };
-                self.refuse(n, end, data_end, &reason);
+                self.reject(n, end, data_end, &reason);
                 Ok(())
             }
         }
@@ -354,7 +354,7 @@ impl<D: Disk> Recovery<'_, D> {
     async fn cut(&mut self, n: usize) -> Result<(), DiskError> {
         if is_planted(Planted::WrongTruncation) && self.start.truncate_to.is_none() {
             let (offset, position) = self.sound_write;
-            self.segments[n].take_back(offset, position);
+            self.segments[n].roll_back(offset, position);
         }
         let (base, end) = (self.segments[n].base, self.segments[n].data_end);
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
@@ -382,7 +382,7 @@ impl<D: Disk> Recovery<'_, D> {
             .take()
             .map(Rc::unwrap_or_clone)
             .unwrap_or_default();
-        let closing = Closing::new(epochs, producers);
+        let closing = SegmentEndState::new(epochs, producers);
         let end = SegmentEnd::new(segment, index, &closing, self.now, self.seed);
         segment.stage = end.stage();
         let base = segment.base;
@@ -397,7 +397,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Handles damage to acknowledged data: the log ends before it and becomes read-only.
-    fn refuse(&mut self, n: usize, offset: Offset, position: Position, reason: &str) {
+    fn reject(&mut self, n: usize, offset: Offset, position: Position, reason: &str) {
         let file = segment_name(self.segments[n].base);
         self.note(format!(
             "{file}: damaged at {position}, offset {offset}: {reason}"
@@ -422,15 +422,15 @@ impl<D: Disk> Recovery<'_, D> {
         let local_start = self.start.local_start().max(first).max(self.log_start_seen);
         if self.damage.is_none() {
             self.drop_all_below(local_start);
-            self.tidy_up().await?;
+            self.clean_up().await?;
         }
         let end = self.end().await?;
         let local_start = local_start.min(end.0.offset);
-        let stated_start = self.start.log_start.max(self.log_start_seen);
+        let declared_start = self.start.log_start.max(self.log_start_seen);
         let log_start = match &mut self.start.tier {
             Some(tier) => {
                 tier.evicted_to = local_start;
-                stated_start.min(local_start)
+                declared_start.min(local_start)
             }
             None => local_start,
         };
@@ -444,7 +444,7 @@ impl<D: Disk> Recovery<'_, D> {
             log_start,
             deleted: self.start.deleted,
             tier: self.start.tier,
-            stated_start: self.has_lost_start.then_some(stated_start),
+            stated_start: self.has_lost_start.then_some(declared_start),
             generation: self.start.generation,
             // When damage is being skipped, continue without knowing the generation.
             has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
@@ -475,7 +475,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Syncs data that a killed process may have left unsynced, and removes leftover files.
-    async fn tidy_up(&mut self) -> Result<(), DiskError> {
+    async fn clean_up(&mut self) -> Result<(), DiskError> {
         if self.is_empty {
             // The directory is synced when its first file is created, before that file is used.
             return Ok(());
@@ -544,12 +544,12 @@ impl<D: Disk> Recovery<'_, D> {
         }
         let file = self.open(last.base, OpenMode::Read).await?;
         let tail = self.storage.tail_of(&file, last.data_end).await?;
-        let place = LogPosition {
+        let position = LogPosition {
             segment: last.base,
             position: last.data_end,
             offset: last.end,
         };
-        Ok((place, tail))
+        Ok((position, tail))
     }
 
     async fn open(&self, base: Offset, mode: OpenMode) -> Result<D::File, DiskError> {

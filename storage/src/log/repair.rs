@@ -17,11 +17,11 @@ use std::path::Path;
 /// The read size of a scan, large enough for full device throughput.
 const SCAN_READ_LEN: usize = 1 << 20;
 
-/// Returns a read size of at most `most` for the `left` remaining bytes, so that a small log uses a
+/// Returns a read size of at most `max` for the `left` remaining bytes, so that a small log uses a
 /// small buffer.
-fn read_len(most: usize, left: u64) -> usize {
-    let left = usize::try_from(left).unwrap_or(most);
-    left.clamp(1, most).next_multiple_of(BLOCK_LEN)
+fn read_len(max: usize, left: u64) -> usize {
+    let left = usize::try_from(left).unwrap_or(max);
+    left.clamp(1, max).next_multiple_of(BLOCK_LEN)
 }
 
 /// The result of scanning a segment.
@@ -129,7 +129,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Examines the rest of the file after `from`.
-    pub(crate) async fn look_beyond(
+    pub(crate) async fn examine_remainder(
         &self,
         file: &D::File,
         seed: u32,
@@ -148,21 +148,21 @@ impl<D: Disk> Shared<D> {
                 0
             };
             let bytes = page.as_ref().get(skip..).unwrap_or_default();
-            beyond.look(bytes, at.plus(skip), seed, from.expected());
+            beyond.inspect(bytes, at.plus(skip), seed, from.expected());
             at = at.plus(SCAN_READ_LEN);
         }
         Ok(beyond)
     }
 
     /// Finds the first item after a stopped scan that can continue the log, and returns its
-    /// position and offset. `least` is the log's epoch where the scan stopped. `end`, if known, is
+    /// position and offset. `min` is the log's epoch where the scan stopped. `end`, if known, is
     /// an upper bound on the offsets.
     pub(crate) async fn find_next(
         &self,
         file: &D::File,
         seed: u32,
         stopped: &Scanner,
-        least: LeaderEpoch,
+        min: LeaderEpoch,
         end: Option<Offset>,
     ) -> Result<Option<(Position, Offset)>, DiskError> {
         let (len, from) = (file.len().await?, stopped.position());
@@ -182,7 +182,7 @@ impl<D: Disk> Shared<D> {
                 };
                 let offsets = stopped.expected()..candidate.base;
                 let continues = candidate.base >= stopped.expected()
-                    && candidate.epoch >= least
+                    && candidate.epoch >= min
                     && end.is_none_or(|end| candidate.next <= end)
                     && Damage::fits(position.since(from), &offsets, begins_write);
                 if continues && self.is_whole(file, seed, position, candidate.len).await? {

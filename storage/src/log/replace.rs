@@ -2,7 +2,7 @@
 //! other. The crash-safety argument in `storage/FORMAT.md` depends on the order of these steps.
 
 use super::Log;
-use super::compact::{Halt, Work};
+use super::compact::{EarlyExit, Work};
 use super::seal::SegmentEnd;
 use crate::compaction::{Compacted, FrameCleaner, RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
@@ -26,7 +26,7 @@ impl<D: Disk> Log<D> {
         sources: &[Segment],
         work: &mut Work,
         done: &mut Compacted,
-    ) -> Result<usize, Halt> {
+    ) -> Result<usize, EarlyExit> {
         let name = self.shared.dir.join(clean_name(sources[0].base));
         let disk = &self.shared.storage.disk;
         let file = self.create_temporary(&name).await?;
@@ -73,17 +73,17 @@ impl<D: Disk> Log<D> {
         file: &D::File,
         sources: &[Segment],
         work: &mut Work,
-    ) -> Result<(usize, Segment, u64), Halt> {
-        let (stated, limit) = {
+    ) -> Result<(usize, Segment, u64), EarlyExit> {
+        let (header_state, limit) = {
             let state = self.shared.state.borrow();
-            let stated = RewriteContext {
+            let header_state = RewriteContext {
                 seed: state.seed,
                 log_start: state.log_start,
                 now: state.clock,
             };
-            (stated, state.settings.segment_bytes)
+            (header_state, state.settings.segment_bytes)
         };
-        let mut rewriter = Rewriter::new(&sources[0], stated, Arc::clone(&work.aborted));
+        let mut rewriter = Rewriter::new(&sources[0], header_state, Arc::clone(&work.aborted));
         let (mut count, mut read) = (0, 0);
         'sources: for source in sources {
             if count > 0 && expected_len(rewriter.len(), read, source.data_end.0) > limit {
@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
             let mut walk = self.walk(source).await?;
             while let Some(frame) = walk.next().await? {
                 let left = self
-                    .work_on(&frame, &mut work.sieve, FrameCleaner::pass)
+                    .process_frame(&frame, &mut work.sieve, FrameCleaner::pass)
                     .await?;
                 rewriter.add(&frame, &left, &work.batches);
                 if rewriter.len() > limit
@@ -128,7 +128,7 @@ impl<D: Disk> Log<D> {
         segment.has_file = true;
         let index = segment.index.take().map(Rc::unwrap_or_clone);
         let index = index.unwrap_or_default();
-        let end = SegmentEnd::new(&segment, index, &closing, sealed_at, stated.seed);
+        let end = SegmentEnd::new(&segment, index, &closing, sealed_at, header_state.seed);
         end.write(&self.shared.storage, file).await?;
         segment.stage = end.stage();
         Ok((count, segment, removed))
@@ -149,18 +149,23 @@ impl<D: Disk> Log<D> {
     }
 
     /// Replaces `sources` with `new`, whose file must be durable.
-    async fn replace(&self, sources: &[Segment], new: Segment, work: &Work) -> Result<(), Halt> {
+    async fn replace(
+        &self,
+        sources: &[Segment],
+        new: Segment,
+        work: &Work,
+    ) -> Result<(), EarlyExit> {
         let _alone = self.shared.changes.enter().await;
         // Retention may have deleted the first sources.
         if !sources
             .iter()
             .all(|source| self.is_current(self.key_of(source)))
         {
-            return Err(Halt::BrokenOff);
+            return Err(EarlyExit::BrokenOff);
         }
         // A replica that needs tombstones of this segment has subscribed meanwhile.
         if self.shared.tombstones_from.get() < work.tombstones_from.min(new.end) {
-            return Err(Halt::BrokenOff);
+            return Err(EarlyExit::BrokenOff);
         }
         let (storage, base, end) = (&self.shared.storage, new.base, new.end);
         let merged = sources[1..].iter().map(|source| source.base);

@@ -22,7 +22,7 @@ impl<D: Disk> Log<D> {
         // The index and the file are released when the log is idle again.
         self.shared.state.borrow_mut().was_read = true;
         self.ensure_index(from).await?;
-        let Some(first) = self.place(from) else {
+        let Some(first) = self.block_range(from) else {
             return Ok((from < self.local_start()).then_some((from, 0)));
         };
         let blocks = self.extended(first, len);

@@ -9,7 +9,7 @@ use crate::footer::{Footer, Trailer};
 use crate::index::Index;
 use crate::layout::segment_name;
 use crate::position::Position;
-use crate::segment::{Closing, Segment, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::space::Space;
 use millrace_model::{Offset, Timestamp};
 use std::path::Path;
@@ -26,7 +26,7 @@ impl SegmentEnd {
     pub(super) fn new(
         segment: &Segment,
         mut index: Index,
-        closing: &Closing,
+        closing: &SegmentEndState,
         now: Timestamp,
         seed: u32,
     ) -> Self {
@@ -107,7 +107,7 @@ impl<D: Disk> Log<D> {
             .segment(base)
             .is_some_and(|s| s.has_file);
         if !has_file {
-            self.make_file(base).await?;
+            self.create_file(base).await?;
         }
         Ok(())
     }
@@ -160,7 +160,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Creates the file for the segment `base`, reusing a spare file if there is one.
-    async fn make_file(&self, base: Offset) -> Result<(), DiskError> {
+    async fn create_file(&self, base: Offset) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         let path = self.path(base);
         let _unprepared = self.shared.ahead.enter().await;

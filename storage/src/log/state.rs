@@ -32,7 +32,7 @@ use std::sync::Arc;
 const FULL_PROBE_MS: i64 = 25;
 
 /// The delay before retrying a failed segment deletion.
-const REMOVE_AGAIN_MS: i64 = 10_000;
+const REMOVAL_RETRY_MS: i64 = 10_000;
 
 /// The number of read end offsets remembered to detect sequential readers.
 const READERS: usize = 8;
@@ -105,7 +105,7 @@ pub(crate) struct State<D: Disk> {
     /// promptly lets the next segment reuse its file.
     pub(crate) is_outgrown: bool,
     /// The time to retry a failed segment deletion.
-    pub(crate) remove_again_at: Timestamp,
+    pub(crate) retry_removal_at: Timestamp,
     /// A lower bound on the acknowledged end, so that it does not fall when `write.caching` is
     /// turned off.
     pub(crate) acked_floor: Offset,
@@ -220,7 +220,7 @@ impl<D: Disk> State<D> {
             compact_below: Offset(u64::MAX),
             committed: Offset::ZERO,
             is_outgrown: false,
-            remove_again_at: now,
+            retry_removal_at: now,
             unsynced_bytes: 0,
             unsynced_since: None,
             buffered_since: now,
@@ -291,7 +291,7 @@ impl<D: Disk> State<D> {
             self.latch = Some(Latch::Full);
         }
         self.probe_at = later(self.last_now, FULL_PROBE_MS);
-        self.take_back_unacknowledged();
+        self.roll_back_unacknowledged();
     }
 
     /// Latches the log permanently.
@@ -311,7 +311,7 @@ impl<D: Disk> State<D> {
 
     /// Rolls back the unwritten frames, unless some were acknowledged from memory or handed to the
     /// journal. No write may be in flight.
-    pub(crate) fn take_back_unacknowledged(&mut self) {
+    pub(crate) fn roll_back_unacknowledged(&mut self) {
         let (written, given) = (self.appender.written().offset, self.appender.given());
         let was_given = given > written && !is_planted(Planted::JournaledTakenBack);
         // Frames that are not rolled back remain available to followers.
@@ -335,7 +335,7 @@ impl<D: Disk> State<D> {
             .back_mut()
             .filter(|s| s.base == written.segment)
         {
-            last.take_back(written.offset, written.position);
+            last.roll_back(written.offset, written.position);
         }
         self.epochs.truncate_end(written.offset);
         self.producers.roll_back(written.offset);
@@ -355,7 +355,7 @@ impl<D: Disk> State<D> {
     pub(crate) fn pass_to(&mut self, now: Timestamp) {
         if now < self.last_now {
             self.probe_at = self.probe_at.min(later(now, FULL_PROBE_MS));
-            self.remove_again_at = self.remove_again_at.min(later(now, REMOVE_AGAIN_MS));
+            self.retry_removal_at = self.retry_removal_at.min(later(now, REMOVAL_RETRY_MS));
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
             for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
                 frame.accepted = frame.accepted.min(now);
@@ -370,12 +370,12 @@ impl<D: Disk> State<D> {
 
     /// Postpones segment deletion after a failure.
     pub(crate) fn remove_later(&mut self) {
-        self.remove_again_at = later(self.last_now, REMOVE_AGAIN_MS);
+        self.retry_removal_at = later(self.last_now, REMOVAL_RETRY_MS);
     }
 
     /// Whether segment deletion is still postponed.
     pub(crate) fn removes_later(&self) -> bool {
-        self.last_now < self.remove_again_at
+        self.last_now < self.retry_removal_at
     }
 
     /// Whether it is time to retry the writes that are pending on a full disk.
@@ -421,7 +421,7 @@ impl<D: Disk> State<D> {
         if let Some(mark) = &self.mark {
             mark.reached(end);
         }
-        self.commit_again();
+        self.reapply_commit();
         if end == self.appender.written().offset {
             self.unsynced_bytes = 0;
             let since = self.buffered_since.min(self.last_now);
@@ -433,7 +433,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Reapplies the committed end after the durable end has advanced.
-    pub(super) fn commit_again(&mut self) {
+    pub(super) fn reapply_commit(&mut self) {
         self.commit(self.committed);
     }
 
@@ -455,7 +455,7 @@ impl<D: Disk> State<D> {
         self.appender.in_log() < self.appender.written().offset
     }
 
-    pub(crate) fn stated(&self) -> WriteHeaderState {
+    pub(crate) fn header_state(&self) -> WriteHeaderState {
         WriteHeaderState {
             // A follower's log has frames of later epochs than those of its own appends.
             epoch: self.epoch.max(self.epochs.latest().unwrap_or_default()),
@@ -523,7 +523,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether a truncation is in progress and can still complete.
-    pub(crate) fn is_being_cut(&self) -> bool {
+    pub(crate) fn is_truncation_pending(&self) -> bool {
         self.truncating.is_some() && matches!(self.latch, None | Some(Latch::Full))
     }
 
@@ -570,7 +570,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Records a read of `from..to`. Returns whether it continues an earlier read.
-    pub(crate) fn note_read(&mut self, from: Offset, to: Offset) -> bool {
+    pub(crate) fn record_read(&mut self, from: Offset, to: Offset) -> bool {
         let known = self.read_ends.iter().position(|&end| end == from);
         if let Some(at) = known {
             self.read_ends.remove(at);

@@ -263,16 +263,17 @@ impl<D: Disk> State<D> {
         }
     }
 
-    /// Adopts the result of recovery. If the log-start file is damaged, `stated_start` is the log
+    /// Adopts the result of recovery. If the log-start file is damaged, `declared_start` is the log
     /// start offset from the write headers. The records between it and the first segment then count
     /// as evicted, because a higher log start offset would delete them from the bucket.
     pub(super) fn recover_tier(
         &mut self,
         stored: Option<StoredTier>,
-        stated_start: Option<Offset>,
+        declared_start: Option<Offset>,
     ) {
         self.tiering.stored = stored;
-        if let Some(start) = stated_start.filter(|it| self.settings.tiers() && *it < self.log_start)
+        if let Some(start) =
+            declared_start.filter(|it| self.settings.tiers() && *it < self.log_start)
         {
             let head = TierState {
                 newest: Timestamp(i64::MAX),

@@ -171,7 +171,7 @@ impl<D: Disk> Log<D> {
             let index = segment.index.as_ref();
             let transactions = &index.expect("the index was just loaded").transactions;
             found.extend(transactions.within(&range));
-            if segment.end >= range.end && !transactions.goes_on(range.end) {
+            if segment.end >= range.end && !transactions.continues(range.end) {
                 break;
             }
             at = segment.end;

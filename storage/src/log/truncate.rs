@@ -117,7 +117,7 @@ impl<D: Disk> Log<D> {
                 ..Tiering::default()
             };
         }
-        self.carry_out_truncation()
+        self.execute_truncation()
             .await
             .inspect_err(|error| self.fail(&error.to_string()))?;
         self.latched().map_or(Ok(()), |latch| Err(latch.into()))
@@ -144,7 +144,7 @@ impl<D: Disk> Log<D> {
                 }
             };
             self.intend(&start_file).await?;
-            self.carry_out_truncation()
+            self.execute_truncation()
                 .await
                 .inspect_err(|error| self.fail(&error.to_string()))?;
         }
@@ -220,7 +220,7 @@ impl<D: Disk> Log<D> {
         installed.inspect_err(|error| self.fail(&error.to_string()))
     }
 
-    async fn carry_out_truncation(&self) -> Result<(), DiskError> {
+    async fn execute_truncation(&self) -> Result<(), DiskError> {
         self.rerun_recovery(None).await
     }
 

@@ -1,6 +1,6 @@
 //! Reads the frames of a sealed segment sequentially, using large reads.
 
-use super::compact::Halt;
+use super::compact::EarlyExit;
 use crate::disk::{Disk, File};
 use crate::position::Position;
 use crate::scan::{Item, Scanner, Step, Stop};
@@ -40,7 +40,7 @@ impl<D: Disk> Walk<D> {
     }
 
     /// Returns the next validated frame, or `None` after the last one.
-    pub(super) async fn next(&mut self) -> Result<Option<Frame<'_>>, Halt> {
+    pub(super) async fn next(&mut self) -> Result<Option<Frame<'_>>, EarlyExit> {
         let from = loop {
             if self.scanner.position() >= self.data_end {
                 return Ok(None);
@@ -62,7 +62,7 @@ impl<D: Disk> Walk<D> {
         }
     }
 
-    async fn read(&mut self) -> Result<(), Halt> {
+    async fn read(&mut self) -> Result<(), EarlyExit> {
         let left = self.data_end.block_ceil().0 - self.read_to;
         let page = self.file.read_at(self.read_to, left.min(READ_LEN) as usize);
         let page = page.await?;
@@ -74,7 +74,7 @@ impl<D: Disk> Walk<D> {
         Ok(())
     }
 
-    fn damaged(&self, stop: &Stop) -> Halt {
-        Halt::Damaged(self.base, self.scanner.position(), stop.to_string())
+    fn damaged(&self, stop: &Stop) -> EarlyExit {
+        EarlyExit::Damaged(self.base, self.scanner.position(), stop.to_string())
     }
 }

@@ -73,14 +73,14 @@ impl<D: Disk> Log<D> {
         self.drain_by(usize::MAX, LastBlock::Write).await;
     }
 
-    /// Performs at most `most` writes.
-    pub(super) async fn drain_by(&self, most: usize, last_block: LastBlock) {
-        for _ in 0..most {
+    /// Performs at most `max` writes.
+    pub(super) async fn drain_by(&self, max: usize, last_block: LastBlock) {
+        for _ in 0..max {
             if self.must_park() {
                 self.park_writer().await;
             }
             let Some(write) = self.submit() else { break };
-            let written = match self.carry_out(&write, last_block).await {
+            let written = match self.execute(&write, last_block).await {
                 Ok(()) => self.flush_if_full().await,
                 Err(error) => Err(error),
             };
@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
         }
         if self.shared.state.borrow().is_lost() {
             // Another task has latched the log in the meantime.
-            self.take_back();
+            self.roll_back();
         }
     }
 
@@ -105,9 +105,9 @@ impl<D: Disk> Log<D> {
             if state.latch.is_some() {
                 return None;
             }
-            let stated = state.stated();
+            let header_state = state.header_state();
             (
-                state.appender.next_write(&stated)?,
+                state.appender.next_write(&header_state)?,
                 state.settings.write_caching,
             )
         };
@@ -133,7 +133,7 @@ impl<D: Disk> Log<D> {
         Some(write)
     }
 
-    async fn carry_out(&self, write: &Write<D>, last_block: LastBlock) -> Result<(), DiskError> {
+    async fn execute(&self, write: &Write<D>, last_block: LastBlock) -> Result<(), DiskError> {
         if self.shared.state.borrow().needs_repair {
             self.repair_tail().await?;
         }
@@ -146,8 +146,8 @@ impl<D: Disk> Log<D> {
             || is_planted(Planted::TakenBackFromReplicas);
         let write = {
             let mut state = self.shared.state.borrow_mut();
-            let stated = state.stated();
-            state.appender.restated(&stated)
+            let header_state = state.header_state();
+            state.appender.restated(&header_state)
         };
         let file = self.file(write.segment, how).await?;
         if is_sure {
@@ -307,11 +307,11 @@ impl<D: Disk> Log<D> {
         }
         let write = {
             let mut state = self.shared.state.borrow_mut();
-            let stated = state.stated();
-            state.appender.confirm_last_write(&stated)
+            let header_state = state.header_state();
+            state.appender.confirm_last_write(&header_state)
         };
         let Some(write) = write else { return Ok(()) };
-        let result = match self.carry_out(&write, LastBlock::Write).await {
+        let result = match self.execute(&write, LastBlock::Write).await {
             Ok(()) if self.writing() == Use::WriteOnSync => self.sync_written().await,
             done => done,
         };
@@ -348,26 +348,26 @@ impl<D: Disk> Log<D> {
 
     /// Truncates anything that a failed write may have left after the written end.
     async fn repair_tail(&self) -> Result<(), DiskError> {
-        let (place, tail, has_file) = {
+        let (position, tail, has_file) = {
             let state = self.shared.state.borrow();
-            let place = state.appender.written().clone();
+            let position = state.appender.written().clone();
             let has_file = state
-                .segment(place.segment)
+                .segment(position.segment)
                 .is_some_and(|segment| segment.has_file);
-            (place, state.appender.written_tail().to_vec(), has_file)
+            (position, state.appender.written_tail().to_vec(), has_file)
         };
         // Wait for any space preparation, because the truncation discards it.
         let _unprepared = self.shared.ahead.enter().await;
         if has_file {
-            let file = self.file(place.segment, Use::WriteOnSync).await?;
+            let file = self.file(position.segment, Use::WriteOnSync).await?;
             self.shared
                 .storage
-                .cut(&*file, place.position, &tail)
+                .cut(&*file, position.position, &tail)
                 .await?;
         }
         let mut state = self.shared.state.borrow_mut();
         state.needs_repair = false;
-        state.space = crate::space::Space::of_file(place.position.block_ceil().0);
+        state.space = crate::space::Space::of_file(position.position.block_ceil().0);
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! The memory bound on the producer state of all logs of a shard, and the expiration time that they share.
 //!
-//! **Invariant:** the bound only refuses the first batch of a producer at a leader. Replicated batches, recovery and transaction
-//! markers are counted but never refused, so a shard may hold more than the bound.
+//! **Invariant:** the bound only rejects the first batch of a producer at a leader. Replicated batches, recovery and transaction
+//! markers are counted but never rejected, so a shard may hold more than the bound.
 
 use super::SequenceError;
 use super::producer::Producer;
@@ -49,7 +49,7 @@ impl ProducerBudget {
         }
     }
 
-    /// Logs a refusal, unless one was logged recently.
+    /// Logs a rejection, unless one was logged recently.
     pub(crate) fn warn(&self, log: &str, now: Timestamp) {
         let is_recent = |at: Timestamp| now.0.abs_diff(at.0) < WARNING_INTERVAL_MS;
         if self.warned.get().is_some_and(is_recent) {

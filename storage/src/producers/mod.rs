@@ -8,7 +8,7 @@
 //! | `budget` | the memory bound that the logs of a shard share |
 //! | `guards` | pending verifications with the coordinator |
 //! | `unstable` | the transactions that bound the last stable offset |
-//! | `refusals` | errors for rejected batches and markers |
+//! | `rejections` | errors for rejected batches and markers |
 //! | `snapshot` | the serialized form |
 //! | `transfer` | a snapshot for another replica |
 //!
@@ -22,7 +22,7 @@
 mod budget;
 mod guards;
 mod producer;
-mod refusals;
+mod rejections;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,7 @@ mod unstable;
 pub(crate) use budget::{ProducerBudget, ProducerShare};
 pub use guards::{Guard, Verification};
 pub(crate) use producer::BatchMetadata;
-pub use refusals::{MarkerError, SequenceError};
+pub use rejections::{MarkerError, SequenceError};
 pub(crate) use snapshot::{decode, encode};
 pub use transfer::ProducerSnapshot;
 

@@ -105,12 +105,12 @@ fn a_marker_between_verification_and_append_invalidates_the_guard() {
         let guard = leader.request_guard(&batch(7, 0, 0), version);
         let abort = marker(7, epoch, Abort, 1);
         assert_eq!(leader.mark(&abort, version), Ok(None));
-        let refused = leader.append(&batch(7, 0, 0), guard);
+        let rejected = leader.append(&batch(7, 0, 0), guard);
         let expected = match version {
             Tv1 => ErrorCode::InvalidTxnState,
             Tv2 => ErrorCode::InvalidProducerEpoch,
         };
-        assert_eq!(refused, Err(expected));
+        assert_eq!(rejected, Err(expected));
         assert_eq!(leader.first_unstable(), None, "nothing is left open");
         assert_ne!(leader.request_guard(&batch(7, epoch, 0), version), guard);
     }
@@ -145,16 +145,16 @@ fn a_waiting_batch_is_not_overtaken() {
 fn an_unknown_tv2_producer_must_start_at_sequence_0() {
     let mut leader = Leader::default();
     let guard = leader.request_guard(&batch(7, 0, 50), Tv2);
-    let refused = leader.append(&batch(7, 0, 50), guard);
-    assert_eq!(refused, Err(ErrorCode::OutOfOrderSequenceNumber));
+    let rejected = leader.append(&batch(7, 0, 50), guard);
+    assert_eq!(rejected, Err(ErrorCode::OutOfOrderSequenceNumber));
 }
 
 #[test]
 fn a_non_transactional_batch_is_rejected_during_a_transaction() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv1);
-    let refused = leader.append(&plain(7, 0, 10), None);
-    assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
+    let rejected = leader.append(&plain(7, 0, 10), None);
+    assert_eq!(rejected, Err(ErrorCode::InvalidTxnState));
     assert_eq!(leader.mark(&marker(7, 0, Commit, 1), Tv1), Ok(None));
     assert_eq!(leader.append(&plain(7, 0, 10), None), Ok(()));
 }
@@ -164,10 +164,10 @@ fn fencing_errors_take_precedence() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 3, 0), Tv1);
     let stamp = batch(7, 2, 0).stamp();
-    let refused = leader.producers.verify(&stamp, Tv1, NOW).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::InvalidProducerEpoch);
-    let refused = leader.append(&batch(7, 2, 0), None);
-    assert_eq!(refused, Err(ErrorCode::InvalidProducerEpoch));
+    let rejected = leader.producers.verify(&stamp, Tv1, NOW).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::InvalidProducerEpoch);
+    let rejected = leader.append(&batch(7, 2, 0), None);
+    assert_eq!(rejected, Err(ErrorCode::InvalidProducerEpoch));
 }
 
 /// Covers each combination of the producer's epoch, its transaction state and the marker's epoch.
@@ -202,8 +202,8 @@ fn markers_from_a_fenced_coordinator_are_rejected() {
     leader.produce(&batch(7, 0, 0), Tv1);
     assert_eq!(leader.mark(&marker(7, 0, Abort, 5), Tv1), Ok(Some(0)));
     leader.produce(&batch(7, 0, 10), Tv1);
-    let refused = leader.mark(&marker(7, 0, Commit, 4), Tv1);
-    assert_eq!(refused, Err(ErrorCode::TransactionCoordinatorFenced));
+    let rejected = leader.mark(&marker(7, 0, Commit, 4), Tv1);
+    assert_eq!(rejected, Err(ErrorCode::TransactionCoordinatorFenced));
     assert_eq!(leader.mark(&marker(7, 0, Commit, 5), Tv1), Ok(None));
 }
 
@@ -264,6 +264,6 @@ fn guards_of_unknown_producers_expire() {
         leader.request_guard(&batch(id, 0, 0), Tv1);
     }
     leader.produce(&batch(149_999, 0, 0), Tv1);
-    let refused = leader.append(&batch(0, 0, 0), None);
-    assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
+    let rejected = leader.append(&batch(0, 0, 0), None);
+    assert_eq!(rejected, Err(ErrorCode::InvalidTxnState));
 }

@@ -107,8 +107,8 @@ fn a_truncation_between_verification_and_append_is_retriable() {
 fn transactional_batches_are_rejected_where_transactions_are_disabled() {
     let world = world(16 << 10);
     let frame = super::world::frame(&[1], Some(stamp(2)), true);
-    let refused = world.log.append(world.now(), &[frame]).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::InvalidRecord);
+    let rejected = world.log.append(world.now(), &[frame]).unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::InvalidRecord);
 }
 
 #[test]

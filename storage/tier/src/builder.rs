@@ -140,7 +140,7 @@ impl ObjectBuilder {
             end: self.offsets.end,
             bytes: (index_len + self.len) as u64,
             max_timestamp,
-            youngest: if max_timestamp.0 < 0 {
+            newest_timestamp: if max_timestamp.0 < 0 {
                 self.last_appended
             } else {
                 max_timestamp

@@ -81,7 +81,7 @@ pub struct Entry {
     /// The largest record timestamp.
     pub max_timestamp: Timestamp,
     /// The time from which retention counts: the largest timestamp, or else the last append time.
-    pub youngest: Timestamp,
+    pub newest_timestamp: Timestamp,
     /// The append time of the first frame.
     pub first_appended: Timestamp,
 }
@@ -116,7 +116,7 @@ impl Entry {
             end: child.end,
             bytes: page.bytes + child.bytes,
             max_timestamp: page.max_timestamp.max(child.max_timestamp),
-            youngest: page.youngest.max(child.youngest),
+            newest_timestamp: page.newest_timestamp.max(child.newest_timestamp),
             ..page
         })
     }
@@ -127,7 +127,7 @@ impl Entry {
         out.put_u64_le(self.end.0);
         out.put_u64_le(self.bytes);
         out.put_i64_le(self.max_timestamp.0);
-        out.put_i64_le(self.youngest.0);
+        out.put_i64_le(self.newest_timestamp.0);
         out.put_i64_le(self.first_appended.0);
     }
 
@@ -152,7 +152,7 @@ impl Entry {
             end: fields.offset()?,
             bytes: fields.u64()?,
             max_timestamp: fields.time()?,
-            youngest: fields.time()?,
+            newest_timestamp: fields.time()?,
             first_appended: fields.time()?,
         };
         let has_frames = entry.base() < entry.end && u64::from(entry.index_len) < entry.bytes;

@@ -151,7 +151,7 @@ impl Head {
     /// The time from which the retention of the first object counts.
     #[must_use]
     pub fn oldest_time(&self) -> Option<Timestamp> {
-        self.entries.first().map(|entry| entry.youngest)
+        self.entries.first().map(|entry| entry.newest_timestamp)
     }
 
     /// The largest record timestamp, or [`Timestamp::NONE`].

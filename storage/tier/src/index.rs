@@ -80,7 +80,7 @@ impl ObjectIndex {
             end: index.end,
             bytes: index.bytes,
             max_timestamp,
-            youngest: max_timestamp,
+            newest_timestamp: max_timestamp,
             first_appended: Timestamp::NONE,
         };
         index.check(&entry)?;

@@ -115,7 +115,7 @@ pub(crate) async fn describe(
     }
     entry.first_appended = headers.first().map_or(now, |it| it.append_timestamp);
     if entry.max_timestamp.0 < 0 {
-        entry.youngest = headers.last().map_or(now, |it| it.append_timestamp);
+        entry.newest_timestamp = headers.last().map_or(now, |it| it.append_timestamp);
     }
     Ok((entry, epochs))
 }

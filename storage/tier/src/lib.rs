@@ -36,7 +36,7 @@ pub use garbage::sweep;
 pub use head::{Head, Owner, Trash};
 pub use index::{AbortedRange, Block, ObjectIndex, Span};
 pub use inspect::{VERIFY_BYTES, load_prefix, verify_object};
-pub use lifecycle::{Authority, purge, take_over, take_over_once, tombstone};
+pub use lifecycle::{ChangeAuthor, purge, take_over, take_over_once, tombstone};
 pub use lookup::{
     decode_object, find, load_frame_header, load_head, load_index, load_object, load_page,
 };

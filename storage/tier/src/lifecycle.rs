@@ -11,7 +11,7 @@ use crate::{Bucket, Head, KnownState, Owner, ReadCache, TierError, keys, rebuild
 
 /// Identifies a change to a partition's head and the cluster that makes it.
 #[derive(Clone, Copy, Debug)]
-pub struct Authority {
+pub struct ChangeAuthor {
     /// The partition.
     pub log: LogId,
     /// The cluster, which must own the prefix.
@@ -26,24 +26,24 @@ pub struct Authority {
 ///
 /// # Errors
 /// [`TierError`] if a request fails, or the head is damaged or belongs to another cluster.
-pub async fn take_over(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
+pub async fn take_over(bucket: &dyn Bucket, author: ChangeAuthor) -> Result<Head, TierError> {
     let keep = |head: Option<Head>| Ok(head.unwrap_or_default());
-    Ok(begin_term(bucket, authority, keep).await?.0)
+    Ok(begin_term(bucket, author, keep).await?.0)
 }
 
 /// Like [`take_over`], but a head that the cluster already owns is returned without a write.
 ///
 /// # Errors
 /// Same as [`take_over`].
-pub async fn take_over_once(bucket: &dyn Bucket, authority: Authority) -> Result<Head, TierError> {
+pub async fn take_over_once(bucket: &dyn Bucket, author: ChangeAuthor) -> Result<Head, TierError> {
     let mut owned = None;
     let keep = |head: Option<Head>| match head {
-        Some(head) if head.owner == authority.owner => {
+        Some(head) if head.owner == author.owner => {
             Err(TierError::Fenced(owned.insert(head).leader_epoch))
         }
         head => Ok(head.unwrap_or_default()),
     };
-    let result = begin_term(bucket, authority, keep).await;
+    let result = begin_term(bucket, author, keep).await;
     owned.map_or(result.map(|(head, _)| head), Ok)
 }
 
@@ -54,26 +54,26 @@ pub async fn take_over_once(bucket: &dyn Bucket, authority: Authority) -> Result
 /// Same as [`take_over`].
 pub async fn tombstone(
     bucket: &dyn Bucket,
-    authority: Authority,
+    author: ChangeAuthor,
     leader_epoch: LeaderEpoch,
 ) -> Result<Head, TierError> {
-    let bucket = &ReadCache::new(bucket, authority.log);
+    let bucket = &ReadCache::new(bucket, author.log);
     // An empty tombstone in place of a lost head would make a restore sweep the objects.
-    rebuild_head(bucket, authority, &KnownState::default()).await?;
+    rebuild_head(bucket, author, &KnownState::default()).await?;
     let mut restored = None;
     let mark = |head: Option<Head>| match head {
         Some(head) if head.leader_epoch > leader_epoch => {
             Err(TierError::Fenced(restored.insert(head).leader_epoch))
         }
         head => {
-            let head = deleted(head, authority.now);
+            let head = deleted(head, author.now);
             Ok(Head {
                 leader_epoch: leader_epoch.max(head.leader_epoch),
                 ..head
             })
         }
     };
-    let result = begin_term(bucket, authority, mark).await;
+    let result = begin_term(bucket, author, mark).await;
     restored.map_or(result.map(|(head, _)| head), Ok)
 }
 
@@ -85,10 +85,10 @@ pub async fn tombstone(
 /// [`take_over`].
 pub async fn purge(
     bucket: &dyn Bucket,
-    authority: Authority,
+    author: ChangeAuthor,
     leader_epoch: LeaderEpoch,
 ) -> Result<(), TierError> {
-    let log = authority.log;
+    let log = author.log;
     let listed = bucket.list(&keys::partition_directory(log)).await?;
     if listed.objects.is_empty() {
         return Ok(());
@@ -97,7 +97,7 @@ pub async fn purge(
         if let Some(head) = head.as_ref().filter(|it| it.is_live_after(leader_epoch)) {
             return Err(TierError::Fenced(head.leader_epoch));
         }
-        let head = deleted(head, authority.now);
+        let head = deleted(head, author.now);
         Ok(Head {
             is_purged: true,
             log_start: head.tiered_end,
@@ -107,7 +107,7 @@ pub async fn purge(
             ..head
         })
     };
-    begin_term(bucket, authority, empty).await?;
+    begin_term(bucket, author, empty).await?;
     delete(bucket, log, &stored_objects(&listed)).await?;
     Ok(bucket.delete(vec![keys::head(log)]).await?)
 }

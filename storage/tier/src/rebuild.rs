@@ -14,7 +14,7 @@ use crate::garbage::{stored_objects, with_descendants};
 use crate::inspect::{describe, load_repeatedly};
 use crate::lookup::load_intact_page;
 use crate::swap::swap;
-use crate::{Authority, Bucket, Entry, Head, ObjectId, TierError, Version, keys};
+use crate::{Bucket, ChangeAuthor, Entry, Head, ObjectId, TierError, Version, keys};
 
 /// The terms that a lost head may have had beyond those of its objects.
 const SKIPPED_TERMS: u32 = 1 << 10;
@@ -44,12 +44,12 @@ pub struct KnownState {
 /// if the head has a later format or the last object is unreadable, and those of a claim.
 pub async fn rebuild_head(
     bucket: &dyn Bucket,
-    authority: Authority,
+    author: ChangeAuthor,
     known: &KnownState,
 ) -> Result<Option<Head>, TierError> {
-    let Authority {
+    let ChangeAuthor {
         log, owner, now, ..
-    } = authority;
+    } = author;
     let (stored, version) = load_stored(bucket, log).await?;
     match (&stored, known.leader_epoch) {
         (Some(head), _) if head.owner != owner && head.owner.generation >= owner.generation => {
@@ -67,7 +67,7 @@ pub async fn rebuild_head(
     };
     let head = Head {
         owner,
-        nonce: authority.nonce,
+        nonce: author.nonce,
         ..head
     };
     swap(bucket, version.as_ref(), &head).await?;
@@ -331,7 +331,8 @@ impl Survey {
     ) -> Vec<Entry> {
         let (mut entries, mut next, mut number) = (Vec::new(), offsets.start, 0);
         for entry in chain.into_iter().map(Some).chain([None]) {
-            let (gap_end, time) = entry.map_or((offsets.end, now), |it| (it.base(), it.youngest));
+            let (gap_end, time) =
+                entry.map_or((offsets.end, now), |it| (it.base(), it.newest_timestamp));
             while next < gap_end {
                 let mut damaged = self.damaged.iter().map(|(id, _)| *id);
                 let id = damaged.clone().rfind(|id| id.base == next);
@@ -349,7 +350,7 @@ impl Survey {
                     end,
                     bytes: GAP_BYTES,
                     max_timestamp: time,
-                    youngest: time,
+                    newest_timestamp: time,
                     first_appended: time,
                 });
                 next = end;

@@ -30,5 +30,5 @@ pub struct StoreStatus {
     /// The time for which requests have been failing, or `None` if the store is healthy.
     pub failing_for: Option<Duration>,
     /// The reason that the broker does not write to the store, if it ignores conditions.
-    pub refusal: Option<String>,
+    pub rejection: Option<String>,
 }

@@ -2,7 +2,7 @@
 
 use crate::lookup::load_versioned;
 use crate::planted::{Planted, is_planted};
-use crate::{Authority, Bucket, Condition, Head, Priority, TierError, Version, keys};
+use crate::{Bucket, ChangeAuthor, Condition, Head, Priority, TierError, Version, keys};
 
 /// The number of races that a claim may lose before the caller has to back off.
 const CLAIM_ATTEMPTS: usize = 3;
@@ -42,15 +42,15 @@ pub(crate) async fn swap(
 /// belongs to another cluster of the same or a later generation.
 pub(crate) async fn begin_term(
     bucket: &dyn Bucket,
-    authority: Authority,
+    author: ChangeAuthor,
     mut edit: impl FnMut(Option<Head>) -> Result<Head, TierError>,
 ) -> Result<(Head, Version), TierError> {
-    let Authority {
+    let ChangeAuthor {
         log,
         owner,
         nonce,
         now,
-    } = authority;
+    } = author;
     for _ in 0..CLAIM_ATTEMPTS {
         let (stored, previous) = load_versioned(bucket, log, Priority::Upload).await?.unzip();
         if let Some(stored) = &stored

@@ -220,7 +220,7 @@ impl Drop for Growing {
 }
 
 fn certs(dir: &Path, cluster: &str) {
-    let made = Command::new(env!("CARGO_BIN_EXE_millctl"))
+    let created = Command::new(env!("CARGO_BIN_EXE_millctl"))
         .args([
             "certs",
             "--cluster-id",
@@ -233,9 +233,9 @@ fn certs(dir: &Path, cluster: &str) {
         .output()
         .unwrap();
     assert!(
-        made.status.success(),
+        created.status.success(),
         "{}",
-        String::from_utf8_lossy(&made.stderr)
+        String::from_utf8_lossy(&created.stderr)
     );
 }
 
@@ -246,14 +246,14 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     brokers.produce(0, 0);
     let cluster = brokers.grow_to_three();
 
-    let refused = brokers
+    let rejected = brokers
         .millctl(2, &["cluster", "add-voter", "1"], b"")
         .unwrap_err();
-    assert!(refused.contains("is already a voter"), "{refused}");
-    let refused = brokers
+    assert!(rejected.contains("is already a voter"), "{rejected}");
+    let rejected = brokers
         .millctl(1, &["cluster", "remove-voter", "9"], b"")
         .unwrap_err();
-    assert!(refused.contains("is not a voter"), "{refused}");
+    assert!(rejected.contains("is not a voter"), "{rejected}");
 
     let replicas = [
         "cluster",
@@ -321,8 +321,8 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
     let health = |brokers: &Growing| brokers.json(0, &["cluster", "health"]);
     assert_eq!(health(&brokers).unwrap()["warnings"], json!([]));
     let replicate = ["cluster", "replicate", "--all", "--replication-factor", "3"];
-    let refused = brokers.millctl(0, &replicate, b"").unwrap_err();
-    assert!(refused.contains("needs as many brokers"), "{refused}");
+    let rejected = brokers.millctl(0, &replicate, b"").unwrap_err();
+    assert!(rejected.contains("needs as many brokers"), "{rejected}");
 
     brokers.grow_to_three();
     let command = format!("`millctl {}`", replicate.join(" "));
@@ -399,8 +399,8 @@ fn replicate_sees_every_partition_and_rejects_unknown_topics() {
         14_000
     );
     assert_eq!(brokers.json(0, &with("b")).unwrap()["partitions"], 7_000);
-    let refused = brokers.millctl(0, &with("missing"), b"").unwrap_err();
-    assert!(refused.contains("'missing'"), "{refused}");
+    let rejected = brokers.millctl(0, &with("missing"), b"").unwrap_err();
+    assert!(rejected.contains("'missing'"), "{rejected}");
 }
 
 /// Brokers that should join an existing broker, but list each other as initial voters, form a

@@ -52,9 +52,9 @@ async fn truncate(subject: &Subject) -> Result<(), Violation> {
 
 async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
     subject.observe()?;
-    let places = subject.ledger.borrow().boundaries();
-    let keep = places.len() - (subject.world.below(4) as usize).min(places.len() - 1);
-    let to = places[subject.world.below(keep as u64) as usize..][..1][0];
+    let offsets = subject.ledger.borrow().boundaries();
+    let keep = offsets.len() - (subject.world.below(4) as usize).min(offsets.len() - 1);
+    let to = offsets[subject.world.below(keep as u64) as usize..][..1][0];
     if to < subject.log.log_start().0 || subject.is_damaged() {
         return Ok(());
     }

@@ -64,7 +64,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
         disk = incarnation.end(&mut rng);
         match &journals {
             Some(journals) => journals.turn_bit(&world, &disk, &logs),
-            None => logs.iter().for_each(|log| log.turn_bits(&world, &disk)),
+            None => logs.iter().for_each(|log| log.flip_bits(&world, &disk)),
         }
     }
     Ok(())
@@ -91,13 +91,13 @@ pub(super) struct LogFixture {
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) settings: RefCell<TopicSettings>,
     pub(super) producers: Vec<Rc<Producer>>,
-    pub(super) rot: RefCell<Option<Rot>>,
+    pub(super) rot: RefCell<Option<BitFlip>>,
     /// Whether the log reported damage in the previous incarnation.
     pub(super) damaged: Cell<bool>,
 }
 
 /// A flipped bit.
-pub(super) struct Rot {
+pub(super) struct BitFlip {
     path: PathBuf,
     byte: u64,
     bit: u8,
@@ -140,7 +140,7 @@ impl LogFixture {
 
     /// Between two incarnations, occasionally flips a bit in the log's files or restores an earlier
     /// flip. After a restore, a log that reported damage must be intact again.
-    fn turn_bits(&self, world: &World, disk: &MemoryDisk) {
+    fn flip_bits(&self, world: &World, disk: &MemoryDisk) {
         if let Some(rot) = self.rot.take() {
             let content = disk.content(&rot.path).unwrap_or_default();
             let untouched = content.get(rot.byte as usize) == Some(&rot.value);
@@ -152,7 +152,7 @@ impl LogFixture {
             }
             return;
         }
-        if self.ledger.borrow().is_rotten() || !world.one_in(10) {
+        if self.ledger.borrow().has_flipped_bits() || !world.one_in(10) {
             return;
         }
         let dir = Path::new(ROOT).join("logs").join(self.id.to_string());
@@ -174,7 +174,7 @@ impl LogFixture {
             path.display()
         );
         self.ledger.borrow_mut().rot();
-        self.rot.replace(Some(Rot {
+        self.rot.replace(Some(BitFlip {
             path: path.clone(),
             byte,
             bit,

@@ -198,7 +198,7 @@ impl Incarnation {
     ) -> Result<Option<Subject>, Violation> {
         if self.journals.as_ref().is_some_and(|it| !it.is_steady()) {
             // Leave some logs closed in this incarnation. The journal must continue without them.
-            if !self.come_and_gone(storage, &plan).await? || self.world.one_in(5) {
+            if !self.maybe_remove_log(storage, &plan).await? || self.world.one_in(5) {
                 return Ok(None);
             }
         }
@@ -251,7 +251,7 @@ impl Incarnation {
 
     /// Occasionally removes the log, so that it is re-created with the same id. Returns `false` if
     /// the log is not used in this incarnation.
-    async fn come_and_gone(
+    async fn maybe_remove_log(
         &self,
         storage: &Storage<MemoryDisk>,
         plan: &Plan,
@@ -359,7 +359,9 @@ impl Incarnation {
     /// Unless a fault prevents it, the log must still accept appends.
     pub(super) async fn settle(&self, subject: &Subject) -> Result<(), Violation> {
         self.disk.set_capacity(None);
-        if !subject.is_damaged() && !subject.ledger.borrow().is_rotten() && !subject.allowed.errors
+        if !subject.is_damaged()
+            && !subject.ledger.borrow().has_flipped_bits()
+            && !subject.allowed.errors
         {
             self.must_append(subject).await?;
         }

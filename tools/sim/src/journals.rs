@@ -29,7 +29,7 @@ pub(super) struct Journals {
     chunk_blocks: u32,
     chunks: u32,
     /// Whether one bit flips in a journal during this history.
-    rots: Cell<bool>,
+    flips_bit: Cell<bool>,
 }
 
 impl Journals {
@@ -39,7 +39,7 @@ impl Journals {
             is_steady: false,
             chunk_blocks: 5 + world.below(8) as u32,
             chunks: 2 + world.below(3) as u32,
-            rots: Cell::new(world.one_in(6)),
+            flips_bit: Cell::new(world.one_in(6)),
         }
     }
 
@@ -53,7 +53,7 @@ impl Journals {
 
     pub(super) fn without_rot(world: &World) -> Self {
         Self {
-            rots: Cell::new(false),
+            flips_bit: Cell::new(false),
             ..Self::new(world)
         }
     }
@@ -112,7 +112,7 @@ impl Journals {
             Ok(report) => {
                 trace!(incarnation.world, "journal {name}: {report:?}");
                 ensure!(
-                    !report.is_damaged || self.rots.get(),
+                    !report.is_damaged || self.flips_bit.get(),
                     "the journal reports corruption, but none was injected"
                 );
                 Ok(true)
@@ -143,7 +143,7 @@ impl Journals {
             }
             Ok(false) => {
                 ensure!(
-                    self.rots.get(),
+                    self.flips_bit.get(),
                     "logs report corruption, but none was injected"
                 );
                 return Ok(true);
@@ -185,9 +185,11 @@ impl Journals {
     /// Between two incarnations, flips a bit in a journal, at most once per history.
     pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
-        let is_rotten = logs.iter().any(|log| log.ledger.borrow().is_rotten());
+        let is_rotten = logs
+            .iter()
+            .any(|log| log.ledger.borrow().has_flipped_bits());
         let file = files.get(world.below(files.len() as u64) as usize);
-        let Some((path, len)) = file.filter(|_| self.rots.get() && !is_rotten) else {
+        let Some((path, len)) = file.filter(|_| self.flips_bit.get() && !is_rotten) else {
             return;
         };
         // Prefer one of the latest writes, because older ones are rarely needed.
@@ -224,19 +226,19 @@ impl Journals {
     ) -> Result<(), Violation> {
         let is_sound = |subject: &&Subject| subject.log.latched().is_none();
         let is_fault_free =
-            !incarnation.allowed.errors && !incarnation.allowed.full && !self.rots.get();
+            !incarnation.allowed.errors && !incarnation.allowed.full && !self.flips_bit.get();
         let Some(subject) = subjects.iter().find(is_sound).filter(|_| is_fault_free) else {
             return Ok(());
         };
         let storage = subject.journal.as_ref().expect("all logs share journals");
-        self.goes_round(subject, storage).await?;
+        self.wraps_around(subject, storage).await?;
         let now = incarnation.world.now();
         let closed = storage.close_journal(now).await;
         trace!(incarnation.world, "the journal is closed: {closed:?}");
         Ok(())
     }
 
-    async fn goes_round(
+    async fn wraps_around(
         &self,
         subject: &Subject,
         storage: &MemoryStorage,

@@ -79,7 +79,7 @@ pub(super) struct Ledger {
     /// The target of an unconfirmed truncation, which may or may not have happened.
     truncating: Option<u64>,
     /// Whether bits were flipped in the log's files.
-    rotten: bool,
+    corrupted: bool,
     /// The number of times that the end offset has decreased.
     cuts: u64,
     /// See [`Ledger::forgetful_verdict`].
@@ -101,7 +101,7 @@ impl Ledger {
             steps: BTreeSet::new(),
             shown: 0,
             truncating: None,
-            rotten: false,
+            corrupted: false,
             cuts: 0,
             forgetful: false,
             removing: false,
@@ -119,12 +119,12 @@ impl Ledger {
         self.cuts
     }
 
-    pub(super) fn is_rotten(&self) -> bool {
-        self.rotten
+    pub(super) fn has_flipped_bits(&self) -> bool {
+        self.corrupted
     }
 
     pub(super) fn rot(&mut self) {
-        self.rotten = true;
+        self.corrupted = true;
     }
 
     /// Returns a copy of the ledger in which only the data below `durable` is guaranteed.
@@ -137,7 +137,7 @@ impl Ledger {
 
     /// Records that the flipped bits were restored.
     pub(super) fn healed(&mut self) {
-        self.rotten = false;
+        self.corrupted = false;
     }
 
     /// Base offsets of all batches that are not deleted, and the end.
@@ -386,7 +386,7 @@ impl Ledger {
         damaged: bool,
     ) -> Result<Option<u64>, Violation> {
         ensure!(
-            !damaged || self.rotten,
+            !damaged || self.corrupted,
             "the log reports corruption at {end}, but none was injected"
         );
         self.shown = 0;
@@ -396,19 +396,18 @@ impl Ledger {
         }
         self.start_seen(start)?;
         self.before_last_write = self.last_write();
-        let least = self.truncating.unwrap_or(u64::MAX).min(match self.rotten {
-            true => self.before_last_write,
-            false => self.kept,
-        });
+        let min = self
+            .truncating
+            .unwrap_or(u64::MAX)
+            .min(match self.corrupted {
+                true => self.before_last_write,
+                false => self.kept,
+            });
         ensure!(
-            end >= least,
-            "lost durable data: ends at {end}, must reach {least}"
+            end >= min,
+            "lost durable data: ends at {end}, must reach {min}"
         );
-        let open = self
-            .batch_with(start)
-            .unwrap_or(0)
-            .max(least)
-            .min(self.end());
+        let open = self.batch_with(start).unwrap_or(0).max(min).min(self.end());
         self.ghosts.extend(self.entries.split_off(&open));
         self.truncating = None;
         self.kept = end;
@@ -581,11 +580,11 @@ mod tests {
 
     #[test]
     fn bit_rot_may_lose_only_the_last_write() {
-        let mut rotten = ledger();
-        rotten.rot();
-        assert!(rotten.clone().reopened(0, 2, false).is_ok());
-        assert!(rotten.clone().reopened(0, 0, false).is_err());
-        assert!(rotten.reopened(0, 0, true).is_ok(), "refused, not lost");
+        let mut corrupted = ledger();
+        corrupted.rot();
+        assert!(corrupted.clone().reopened(0, 2, false).is_ok());
+        assert!(corrupted.clone().reopened(0, 0, false).is_err());
+        assert!(corrupted.reopened(0, 0, true).is_ok(), "refused, not lost");
     }
 
     #[test]

@@ -124,8 +124,8 @@ impl Producer {
         trace!(subject.world, "{} {stamp:?}: {verdict:?}", subject.name);
         let code = match subject.append(&sending.frame, &sending.sent) {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
-            Err(AppendFailure::Refused(code, why)) => {
-                trace!(subject.world, "{} refused: {why}", subject.name);
+            Err(AppendFailure::Rejected(code, reason)) => {
+                trace!(subject.world, "{} refused: {reason}", subject.name);
                 code
             }
             Ok(appended) => {
@@ -251,17 +251,17 @@ pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Vio
         subject.enter().await;
         let sending = build(&subject.world, subject.id, None);
         let damaged = subject.world.one_in(12);
-        let answer = match damaged {
+        let response = match damaged {
             true => damaged_append(subject, &sending),
             false => subject
                 .append(&sending.frame, &sending.sent)
                 .map(|done| Some(done.next_offset)),
         };
         subject.leave();
-        match answer {
+        match response {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
-            Err(AppendFailure::Refused(code, why)) => {
-                ensure!(subject.explains(code), "a plain batch is refused: {why}");
+            Err(AppendFailure::Rejected(code, reason)) => {
+                ensure!(subject.explains(code), "a plain batch is refused: {reason}");
                 return Ok(());
             }
             Ok(Some(next)) if subject.world.one_in(2) => {
@@ -280,8 +280,8 @@ pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
     match subject.append(&sending.frame, &sending.sent) {
         Ok(appended) => subject.acknowledged(appended.next_offset).await,
         Err(AppendFailure::Violation(violation)) => Err(violation),
-        Err(AppendFailure::Refused(code, why)) => {
-            ensure!(subject.explains(code), "a plain batch is refused: {why}");
+        Err(AppendFailure::Rejected(code, reason)) => {
+            ensure!(subject.explains(code), "a plain batch is refused: {reason}");
             Ok(false)
         }
     }
@@ -299,9 +299,9 @@ fn damaged_append(
     }
     frame[at] ^= 1 << subject.world.below(8);
     let end = subject.log.accepted_end();
-    let answer = subject.log.append(subject.world.now(), &[frame.into()]);
-    let violation = |why: String| Err(AppendFailure::Violation(Violation(why)));
-    match answer {
+    let response = subject.log.append(subject.world.now(), &[frame.into()]);
+    let violation = |reason: String| Err(AppendFailure::Violation(Violation(reason)));
+    match response {
         Ok(_) => violation(format!("accepted a frame with a flipped bit in byte {at}")),
         Err(_) if subject.log.accepted_end() != end => {
             violation("a refused frame moved the end".to_owned())

@@ -143,7 +143,7 @@ fn check_expected(
     trace!(subject.world, "{} read of {from}: {error}", subject.name);
     let fine = match error {
         ReadError::OutOfRange { .. } => changed || from < subject.log.log_start(),
-        ReadError::Damaged { .. } => changed || subject.ledger.borrow().is_rotten(),
+        ReadError::Damaged { .. } => changed || subject.ledger.borrow().has_flipped_bits(),
         // The disk failed before a segment's removal was durable. The log is latched, and its start
         // is determined when it is reopened.
         ReadError::Disk(error) if error.is_not_found() => changed || has_failed(subject),
@@ -162,19 +162,19 @@ fn has_failed(subject: &Subject) -> bool {
 async fn out_of_range(subject: &Subject) -> Result<(), Violation> {
     let beyond = subject.ledger.borrow().end() + 1_000_000;
     let start = subject.log.log_start();
-    let mut places = vec![Offset(beyond)];
+    let mut offsets = vec![Offset(beyond)];
     if start.0 > 0 {
-        places.push(Offset(subject.world.below(start.0)));
+        offsets.push(Offset(subject.world.below(start.0)));
     }
-    for place in places {
+    for place in offsets {
         let read = subject.log.read(place, 1000, subject.log.ack_end()).await;
-        let refused = match read {
+        let rejected = match read {
             Err(ReadError::OutOfRange { .. }) => true,
             Err(ReadError::Damaged { .. }) => subject.is_damaged(),
             _ => false,
         };
         ensure!(
-            refused,
+            rejected,
             "offset {place} is out of range, and a read of it succeeds"
         );
     }

@@ -168,15 +168,18 @@ impl Subject {
             ledger.seen(start, durable, ack)?;
         }
         match self.log.latched() {
-            Some(Latch::Failed(why)) => {
+            Some(Latch::Failed(reason)) => {
                 ensure!(
-                    self.allowed.errors || ledger.is_rotten(),
-                    "failed without a fault: {why}"
+                    self.allowed.errors || ledger.has_flipped_bits(),
+                    "failed without a fault: {reason}"
                 );
             }
             Some(Latch::Full) => ensure!(self.allowed.full, "full without a fault"),
             Some(Latch::Damaged { offset, .. }) => {
-                ensure!(ledger.is_rotten(), "corruption at {offset} without bit rot");
+                ensure!(
+                    ledger.has_flipped_bits(),
+                    "corruption at {offset} without bit rot"
+                );
             }
             None => {}
         }
@@ -189,7 +192,7 @@ impl Subject {
         let epoch = self.epoch.0;
         let appended = match self.log.append(self.world.now(), &chunks) {
             Ok(appended) => appended,
-            Err(error) => return Err(AppendFailure::Refused(error.code(), error.to_string())),
+            Err(error) => return Err(AppendFailure::Rejected(error.code(), error.to_string())),
         };
         let (base, next) = (appended.base_offset.0, appended.next_offset.0);
         if !appended.duplicate {
@@ -329,6 +332,6 @@ impl Subject {
 /// The reason why an append failed.
 #[derive(Debug)]
 pub(super) enum AppendFailure {
-    Refused(ErrorCode, String),
+    Rejected(ErrorCode, String),
     Violation(Violation),
 }

@@ -112,12 +112,12 @@ impl ChurnTest {
     /// Starts the broker, checks its topics, and creates and deletes topics until the kill.
     async fn cycle(&mut self) -> Result<(), String> {
         let started = Instant::now();
-        let (broker, address) = self.command.start().await.map_err(in_words)?;
+        let (broker, address) = self.command.start().await.map_err(describe)?;
         self.totals.longest_start = self.totals.longest_start.max(started.elapsed());
         let trust = Trust::FirstUse(self.options.dir.join("known_brokers"));
         let mut connect = ConnectOptions::new(address, trust);
         connect.request_timeout = REQUEST_TIMEOUT;
-        let client = Client::connect(connect).await.map_err(in_words)?;
+        let client = Client::connect(connect).await.map_err(describe)?;
         self.check(&client).await?;
         self.churn_until_killed(&client, broker).await
     }
@@ -133,14 +133,14 @@ impl ChurnTest {
             churners.spawn(churn(client, names, index, rng));
         }
         tokio::time::sleep(MAX_RUN.mul_f64(self.rng.f64())).await;
-        broker.kill().map_err(in_words)?;
+        broker.kill().map_err(describe)?;
         self.totals.kills += 1;
         // Abort the requests in flight. Their names are already marked as `Either`.
         churners.abort_all();
         while let Some(ended) = churners.join_next().await {
             match ended {
                 Ok(Err(what)) => return Err(what),
-                Err(error) if error.is_panic() => return Err(in_words(error)),
+                Err(error) if error.is_panic() => return Err(describe(error)),
                 Ok(Ok(())) | Err(_) => {}
             }
         }
@@ -148,7 +148,7 @@ impl ChurnTest {
     }
 
     async fn check(&mut self, client: &Client) -> Result<(), String> {
-        let metadata = client.metadata(None).await.map_err(in_words)?;
+        let metadata = client.metadata(None).await.map_err(describe)?;
         let exists = |name: &str| metadata.topics.iter().any(|topic| topic.name == name);
         {
             let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -272,12 +272,12 @@ async fn is_whole(client: &Client, topic: &Topic) -> Result<(), ClientError> {
 fn orphans(logs: &PathBuf, topics: &[Topic]) -> Result<Vec<String>, String> {
     let entries = match std::fs::read_dir(logs) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(in_words)?,
+        entries => entries.map_err(describe)?,
     };
     let mut orphans = Vec::new();
     for entry in entries {
         let name = entry
-            .map_err(in_words)?
+            .map_err(describe)?
             .file_name()
             .to_string_lossy()
             .into_owned();
@@ -292,6 +292,6 @@ fn orphans(logs: &PathBuf, topics: &[Topic]) -> Result<Vec<String>, String> {
     Ok(orphans)
 }
 
-fn in_words(error: impl fmt::Display) -> String {
+fn describe(error: impl fmt::Display) -> String {
     error.to_string()
 }

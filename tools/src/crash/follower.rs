@@ -77,8 +77,8 @@ impl Follower {
             }
             let name = &self.topic.name;
             if self.task.is_finished() {
-                let why = (&mut self.task).await;
-                return Err(format!("the follower of {name} ended: {why:?}"));
+                let reason = (&mut self.task).await;
+                return Err(format!("the follower of {name} ended: {reason:?}"));
             }
             if Instant::now() > deadline {
                 return Err(format!(

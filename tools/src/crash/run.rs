@@ -50,9 +50,9 @@ const TOPICS: [TopicSpec; 3] = [
 ];
 
 /// With the many-partition topic, one in this many restarts picks a new shard count, up to
-/// [`MOST_SHARDS`].
+/// [`MAX_SHARDS`].
 const RESHARD_ONE_IN: u8 = 8;
-const MOST_SHARDS: u8 = 3;
+const MAX_SHARDS: u8 = 3;
 
 /// The options of a crash test.
 #[derive(Clone, Debug)]
@@ -153,7 +153,7 @@ impl CrashTest {
             data_dir: options.dir.join("data"),
             quic: super::restartable_address(),
             log_file: options.dir.join("broker.log"),
-            args: arguments((options.partitions > 0).then_some(MOST_SHARDS - 1)),
+            args: arguments((options.partitions > 0).then_some(MAX_SHARDS - 1)),
         };
         let rng = Rng::with_seed(options.seed);
         let usual_start = Duration::ZERO;
@@ -182,7 +182,7 @@ impl CrashTest {
     async fn run_cycles(&mut self, progress: &mut impl FnMut(&Totals)) -> Result<(), String> {
         let mut broker = self.start().await?;
         while self.totals.cycles < self.options.cycles {
-            let mut generation = self.begin_generation().await.map_err(in_words)?;
+            let mut generation = self.begin_generation().await.map_err(describe)?;
             for _ in 0..GENERATION_CYCLES.min(self.options.cycles - self.totals.cycles) {
                 broker = self.cycle(broker, &mut generation).await?;
                 self.totals.cycles += 1;
@@ -190,7 +190,7 @@ impl CrashTest {
             }
             self.end_generation(generation).await?;
         }
-        broker.stop().map_err(in_words)
+        broker.stop().map_err(describe)
     }
 
     async fn cycle(
@@ -212,14 +212,14 @@ impl CrashTest {
                 tokio::time::sleep(plan.run.mul_f64(self.rng.f64() / 4.0)).await;
             }
         }
-        broker.kill().map_err(in_words)?;
+        broker.kill().map_err(describe)?;
         if self.options.partitions > 0 && self.rng.u8(..RESHARD_ONE_IN) == 0 {
-            self.command.args = arguments(Some(self.rng.u8(1..=MOST_SHARDS)));
+            self.command.args = arguments(Some(self.rng.u8(1..=MAX_SHARDS)));
         }
         for &share in &plan.early_kills {
-            let broker = self.command.spawn().map_err(in_words)?;
+            let broker = self.command.spawn().map_err(describe)?;
             tokio::time::sleep(self.usual_start.mul_f64(share)).await;
-            broker.kill().map_err(in_words)?;
+            broker.kill().map_err(describe)?;
             self.totals.kills_during_start += 1;
         }
         self.totals.kills += plan.kills();
@@ -233,7 +233,7 @@ impl CrashTest {
 
     async fn start(&mut self) -> Result<BrokerProcess, String> {
         let started = Instant::now();
-        let (broker, _) = self.command.start().await.map_err(in_words)?;
+        let (broker, _) = self.command.start().await.map_err(describe)?;
         self.usual_start = started.elapsed();
         self.totals.longest_start = self.totals.longest_start.max(self.usual_start);
         Ok(broker)
@@ -304,7 +304,7 @@ impl CrashTest {
             ));
         }
         for topic in topics {
-            client.delete_topic(&topic.name).await.map_err(in_words)?;
+            client.delete_topic(&topic.name).await.map_err(describe)?;
         }
         Ok(())
     }
@@ -342,9 +342,9 @@ impl CrashTest {
                 text += &format!("  partition {index}, {}-{number}: {state:?}\n", topic.name);
             }
         }
-        let metrics = client.metrics().await.unwrap_or_else(in_words);
+        let metrics = client.metrics().await.unwrap_or_else(describe);
         let kept = std::fs::write(self.options.dir.join("metrics.txt"), metrics);
-        kept.map_or_else(in_words, |()| text)
+        kept.map_or_else(describe, |()| text)
     }
 
     fn checked(
@@ -390,6 +390,6 @@ fn arguments(shards: Option<u8>) -> Vec<OsString> {
     all
 }
 
-fn in_words(error: impl fmt::Display) -> String {
+fn describe(error: impl fmt::Display) -> String {
     error.to_string()
 }

@@ -15,7 +15,7 @@ use fastrand::Rng;
 pub use targets::targets;
 
 /// Number of runs between clock reads.
-const RUNS_PER_LOOK: u64 = 256;
+const RUNS_PER_CLOCK_READ: u64 = 256;
 
 /// A fuzz body and inputs that it accepts.
 #[derive(Clone, Debug)]
@@ -89,9 +89,9 @@ impl Target {
 impl Budget {
     fn is_spent(self, runs: u64, started: Instant) -> bool {
         match self {
-            Self::Runs(most) => runs >= most,
+            Self::Runs(max) => runs >= max,
             Self::Time(longest) => {
-                runs.is_multiple_of(RUNS_PER_LOOK) && started.elapsed() >= longest
+                runs.is_multiple_of(RUNS_PER_CLOCK_READ) && started.elapsed() >= longest
             }
         }
     }

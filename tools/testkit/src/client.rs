@@ -102,17 +102,17 @@ impl Kafka {
         let request = SaslHandshakeRequest {
             mechanism: "PLAIN".to_owned(),
         };
-        let Response::SaslHandshake(answer) = self.call(1, request) else {
+        let Response::SaslHandshake(response) = self.call(1, request) else {
             panic!("another answer");
         };
-        assert_eq!(answer.error_code, 0, "{:?}", answer.mechanisms);
+        assert_eq!(response.error_code, 0, "{:?}", response.mechanisms);
         let request = SaslAuthenticateRequest {
             auth_bytes: format!("\0{user}\0{password}").into_bytes().into(),
         };
-        let Response::SaslAuthenticate(answer) = self.call(2, request) else {
+        let Response::SaslAuthenticate(response) = self.call(2, request) else {
             panic!("another answer");
         };
-        (answer.error_code, answer.error_message)
+        (response.error_code, response.error_message)
     }
 
     /// Whether the broker has closed the connection.

@@ -29,15 +29,15 @@ pub struct Kafka {
 
 /// The error for a closed connection.
 #[derive(Debug)]
-pub struct Gone;
+pub struct Disconnected;
 
 impl Kafka {
     pub fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).unwrap()
     }
 
-    pub fn try_connect(address: SocketAddr) -> Result<Self, Gone> {
-        let stream = TcpStream::connect(address).map_err(|_| Gone)?;
+    pub fn try_connect(address: SocketAddr) -> Result<Self, Disconnected> {
+        let stream = TcpStream::connect(address).map_err(|_| Disconnected)?;
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Ok(Self {
@@ -56,14 +56,14 @@ impl Kafka {
         &mut self,
         version: i16,
         request: impl Into<Request>,
-    ) -> Result<Response, Gone> {
+    ) -> Result<Response, Disconnected> {
         let request = request.into();
         let api = request.api();
         self.send(version, request)?;
         self.receive(api, version)
     }
 
-    pub fn send(&mut self, version: i16, request: impl Into<Request>) -> Result<(), Gone> {
+    pub fn send(&mut self, version: i16, request: impl Into<Request>) -> Result<(), Disconnected> {
         let request = request.into();
         self.correlation_id += 1;
         let header = RequestHeader {
@@ -73,14 +73,16 @@ impl Kafka {
             client_id: Some("a-client".to_owned()),
         };
         let frame = encode_request_contiguous(&header, &request).unwrap();
-        self.stream.write_all(&frame).map_err(|_| Gone)
+        self.stream.write_all(&frame).map_err(|_| Disconnected)
     }
 
-    pub fn receive(&mut self, api: ApiKey, version: i16) -> Result<Response, Gone> {
+    pub fn receive(&mut self, api: ApiKey, version: i16) -> Result<Response, Disconnected> {
         let mut len = [0; 4];
-        self.stream.read_exact(&mut len).map_err(|_| Gone)?;
+        self.stream.read_exact(&mut len).map_err(|_| Disconnected)?;
         let mut frame = vec![0; u32::from_be_bytes(len) as usize];
-        self.stream.read_exact(&mut frame).map_err(|_| Gone)?;
+        self.stream
+            .read_exact(&mut frame)
+            .map_err(|_| Disconnected)?;
         let (correlation_id, response) = decode_response(api, version, frame.into()).unwrap();
         self.answered += 1;
         assert_eq!(correlation_id, self.answered, "answers come in order");
@@ -88,7 +90,7 @@ impl Kafka {
     }
 
     /// Auto-creates a topic with a Metadata request.
-    pub fn make_topic(&mut self, name: &str) {
+    pub fn auto_create_topic(&mut self, name: &str) {
         let topic = MetadataRequestTopic {
             name: Some(name.to_owned()),
             ..MetadataRequestTopic::default()
@@ -138,7 +140,7 @@ impl Kafka {
         topic: &str,
         offsets: &[(i32, i64)],
         metadata: &str,
-    ) -> Result<Vec<ErrorCode>, Gone> {
+    ) -> Result<Vec<ErrorCode>, Disconnected> {
         let response = self.try_call(9, commit(group, topic, offsets, metadata))?;
         let Response::OffsetCommit(response) = response else {
             panic!("another answer");
@@ -247,17 +249,17 @@ impl Kafka {
     }
 
     /// Whether a successful heartbeat response arrives within `time`.
-    pub fn answers_heartbeat_within(&mut self, time: Duration) -> bool {
+    pub fn responds_to_heartbeat_within(&mut self, time: Duration) -> bool {
         self.stream.set_read_timeout(Some(time)).unwrap();
-        let answer = self.receive(ApiKey::Heartbeat, 4);
+        let reply = self.receive(ApiKey::Heartbeat, 4);
         self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        match answer {
+        match reply {
             Ok(Response::Heartbeat(response)) => {
                 assert_eq!(response.error_code, 0);
                 true
             }
             Ok(other) => panic!("{other:?}"),
-            Err(Gone) => false,
+            Err(Disconnected) => false,
         }
     }
 

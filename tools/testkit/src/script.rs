@@ -23,8 +23,8 @@ pub fn play(crate_dir: &str, name: &str, mut machine: impl Scripted) {
         } else if let Some(command) = line.strip_prefix("> ") {
             writeln!(trace, "{line}").unwrap();
             let words: Vec<&str> = command.split_whitespace().collect();
-            for answer in machine.run(&words) {
-                writeln!(trace, "{answer}").unwrap();
+            for response in machine.run(&words) {
+                writeln!(trace, "{response}").unwrap();
             }
         }
     }
@@ -32,8 +32,8 @@ pub fn play(crate_dir: &str, name: &str, mut machine: impl Scripted) {
         std::fs::write(&path, &trace).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap();
-    for (at, (found, stated)) in trace.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, stated, "{name}, line {}", at + 1);
+    for (at, (found, declared)) in trace.lines().zip(expected.lines()).enumerate() {
+        assert_eq!(found, declared, "{name}, line {}", at + 1);
     }
     assert_eq!(trace.lines().count(), expected.lines().count(), "{name}");
 }

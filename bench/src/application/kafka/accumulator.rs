@@ -304,8 +304,8 @@ mod tests {
             .for_each(|batch| batches.acknowledge(batch, START));
         let ledger = Arc::clone(&batches.ledger);
         drop(batches);
-        let tally = ledger.outcome().tally;
-        assert_eq!((tally.acked.records, tally.lost.unanswered), (3, 1));
+        let results = ledger.outcome().tally;
+        assert_eq!((results.acked.records, results.lost.unanswered), (3, 1));
     }
 
     #[test]

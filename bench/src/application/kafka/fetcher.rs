@@ -54,7 +54,7 @@ impl Fetchers {
         while let Some(ended) = self.loops.join_next().await {
             let (partitions, error) = ended.expect("a fetch loop does not panic");
             match error {
-                KafkaError::Refused {
+                KafkaError::Rejected {
                     code: ErrorCode::OffsetOutOfRange,
                     ..
                 } => self.fetcher.reset(&partitions).await?,

@@ -81,7 +81,7 @@ struct Session<'a> {
 impl Session<'_> {
     /// Returns the error unless joining again resolves it.
     fn recover(&mut self, error: KafkaError) -> Result<(), KafkaError> {
-        let KafkaError::Refused { code, .. } = error else {
+        let KafkaError::Rejected { code, .. } = error else {
             return Err(error);
         };
         match code {

@@ -332,7 +332,7 @@ impl Producer {
                     self.retry(batch);
                 }
                 code => {
-                    return Err(KafkaError::Refused {
+                    return Err(KafkaError::Rejected {
                         api: ApiKey::Produce,
                         code,
                         why: result.error_message,

@@ -266,9 +266,9 @@ fn with_our_hint(mut error: clap::Error) -> clap::Error {
     }
     let flag = written.trim_start_matches('-');
     let name = flag.split('=').next().unwrap_or_default().replace('-', ".");
-    if let Some(why) = catalogue::broker(&name).and_then(|setting| setting.without_effect()) {
+    if let Some(reason) = catalogue::broker(&name).and_then(|setting| setting.without_effect()) {
         let text =
-            format!("{name} is a Kafka setting that has no effect here ({why}); leave it out\n");
+            format!("{name} is a Kafka setting that has no effect here ({reason}); leave it out\n");
         return clap::Error::raw(ErrorKind::UnknownArgument, text);
     }
     let names_setting = |suggested: &ContextValue| {

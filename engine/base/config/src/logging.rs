@@ -46,7 +46,7 @@ struct Levels {
 }
 
 impl Levels {
-    fn in_force(&self) -> LogLevel {
+    fn effective(&self) -> LogLevel {
         self.configured.with_levels(&self.own)
     }
 }
@@ -58,7 +58,7 @@ impl Log {
     }
 
     fn exchange(&self, levels: &Levels) {
-        let is_exchanged = (self.exchange)(levels.in_force().filter());
+        let is_exchanged = (self.exchange)(levels.effective().filter());
         assert!(is_exchanged, "the subscriber lives as long as the process");
     }
 }
@@ -135,7 +135,7 @@ fn level(effective: &Effective) -> LogLevel {
         .filter(|_| effective.is_default("log.level"));
     from_env.map_or_else(
         || effective.config.log_level.clone(),
-        |from_env| LogLevel::of_environment(&from_env),
+        |from_env| LogLevel::from_environment(&from_env),
     )
 }
 
@@ -170,7 +170,7 @@ pub fn loggers() -> Vec<(String, String)> {
         return Vec::new();
     };
     let levels = log.levels();
-    let in_force = levels.in_force();
+    let in_force = levels.effective();
     let mut names: Vec<String> = known_loggers().collect();
     names.extend(levels.own.keys().cloned());
     names.sort_unstable();
@@ -320,8 +320,8 @@ mod tests {
             "millrace_engine=trace,quinn",
             "rooted",
         ] {
-            let refused = validate_change(name, Some("INFO"));
-            assert_eq!(refused, Err(LoggerError::Unknown(name.to_owned())));
+            let rejected = validate_change(name, Some("INFO"));
+            assert_eq!(rejected, Err(LoggerError::Unknown(name.to_owned())));
         }
         assert!(matches!(
             validate_change("quinn", Some("loud")),

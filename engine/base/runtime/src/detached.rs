@@ -4,7 +4,7 @@ use std::io;
 
 use futures_channel::oneshot;
 
-use crate::bell::across;
+use crate::doorbell::across;
 use crate::pool::start_thread;
 
 /// Runs `work` on a new thread. Unlike with [`crate::blocking`], it occupies no thread of the

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Instant;
 
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::operation::{Operations, Request};
 use crate::pool::{BLOCKING_THREADS, Job, Pool};
 use crate::portable::Epoll;
@@ -19,7 +19,7 @@ use crate::uring::{self, Ring};
 /// A shard's runtime state: its backend, operations, timers and blocking pool.
 pub(crate) struct Home {
     pub(crate) backend: Backend,
-    pub(crate) bell: Arc<Bell>,
+    pub(crate) doorbell: Arc<Doorbell>,
     blocking: Pool,
     operations: RefCell<Operations>,
     timers: RefCell<Timers>,
@@ -69,7 +69,7 @@ pub(crate) fn current() -> Rc<Home> {
         {
             return Rc::clone(home);
         }
-        let home = Home::new(|bell| Ok(Backend::Uring(Ring::new(bell)?)));
+        let home = Home::new(|doorbell| Ok(Backend::Uring(Ring::new(doorbell)?)));
         let home = Rc::new(home.expect("the kernel provides an io_uring for each executor"));
         *current = Some(Current(Rc::clone(&home)));
         uring::start_driver(&home);
@@ -86,20 +86,20 @@ pub(crate) fn existing() -> Option<Rc<Home>> {
     existing.ok().flatten()
 }
 
-/// Returns the bell of this thread if it runs an application's glommio executor.
-pub(crate) fn application_bell() -> Option<Weak<Bell>> {
+/// Returns the doorbell of this thread if it runs an application's glommio executor.
+pub(crate) fn application_doorbell() -> Option<Weak<Doorbell>> {
     if uring::is_own_executor() {
         return None;
     }
     let home = existing()?;
-    matches!(home.backend, Backend::Uring(_)).then(|| Arc::downgrade(&home.bell))
+    matches!(home.backend, Backend::Uring(_)).then(|| Arc::downgrade(&home.doorbell))
 }
 
-/// Signals another shard's bell, at the end of [`crate::wake_together`] if that is running.
-pub(crate) fn signal(bell: Arc<Bell>) {
+/// Signals another shard's doorbell, at the end of [`crate::wake_batch`] if that is running.
+pub(crate) fn signal(doorbell: Arc<Doorbell>) {
     match existing().as_ref().map(|home| &home.backend) {
-        Some(Backend::Uring(ring)) => ring.signal(bell),
-        _ => bell.signal(),
+        Some(Backend::Uring(ring)) => ring.signal(doorbell),
+        _ => doorbell.signal(),
     }
 }
 
@@ -125,11 +125,13 @@ pub(crate) fn exchange(current: Option<Current>) -> Option<Current> {
 }
 
 impl Home {
-    pub(crate) fn new(backend: impl FnOnce(&Arc<Bell>) -> io::Result<Backend>) -> io::Result<Self> {
-        let bell = Arc::new(Bell::new()?);
+    pub(crate) fn new(
+        backend: impl FnOnce(&Arc<Doorbell>) -> io::Result<Backend>,
+    ) -> io::Result<Self> {
+        let doorbell = Arc::new(Doorbell::new()?);
         Ok(Self {
-            backend: backend(&bell)?,
-            bell,
+            backend: backend(&doorbell)?,
+            doorbell,
             blocking: Pool::new(BLOCKING_THREADS),
             operations: RefCell::default(),
             timers: RefCell::default(),
@@ -215,20 +217,20 @@ impl Home {
 
     /// Runs `job` on the blocking pool.
     #[inline]
-    pub(crate) fn run_beside(&self, job: Job) {
+    pub(crate) fn run_blocking(&self, job: Job) {
         #[cfg(feature = "simulated")]
         if let Backend::Simulated(tasks) = &self.backend {
-            return tasks.run_beside(job);
+            return tasks.run_blocking(job);
         }
         self.blocking.run(job);
     }
 
     /// Returns whether the blocking pool is idle.
     #[inline]
-    pub(crate) fn is_idle_beside(&self) -> bool {
+    pub(crate) fn is_blocking_pool_idle(&self) -> bool {
         #[cfg(feature = "simulated")]
         if let Backend::Simulated(tasks) = &self.backend {
-            return tasks.is_idle_beside();
+            return tasks.is_blocking_pool_idle();
         }
         self.blocking.is_idle()
     }

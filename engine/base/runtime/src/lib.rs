@@ -25,12 +25,12 @@
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
 //! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`], [`fault_point`] and
-//! [`wake_together`].
+//! [`wake_batch`].
 
-mod bell;
 mod clock;
 pub mod collections;
 mod detached;
+mod doorbell;
 mod fault_point;
 mod file;
 mod home;
@@ -50,18 +50,18 @@ mod timer;
 pub mod uring;
 mod yielding;
 
-pub use bell::across;
 pub use clock::{elapsed, is_over, now, wall};
 pub use detached::detached;
+pub use doorbell::across;
 pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
 pub use operation::{Ready, readable, writable};
 pub use place::{ExecutorId, place};
 pub use pool::{BLOCKING_THREADS, FILE_THREADS, blocking, quiesce, reserve_threads};
 pub use random::{random, random_bits};
-pub use start::{Kind, Lacking, Running, Start, kind, probe, run, start};
+pub use start::{Kind, Running, Start, UnavailableReason, kind, probe, run, start};
 pub use stats::{Stats, take_stats};
 pub use task::{Class, Task, spawn};
 pub use timer::{Sleep, sleep};
-pub use uring::{PREEMPTION_TIMER, wake_together};
+pub use uring::{PREEMPTION_TIMER, wake_batch};
 pub use yielding::{YieldToAll, stay_awake, yield_to_all};

@@ -55,7 +55,7 @@ struct Operation {
     waker: Option<Waker>,
     result: Option<i32>,
     /// Whether the waiting future has been dropped.
-    is_left: bool,
+    is_abandoned: bool,
     /// The buffer and the file handle, kept alive for the kernel.
     memory: Option<Box<dyn Any>>,
     /// Whether the result is a descriptor that has not been claimed yet.
@@ -78,7 +78,7 @@ impl Operations {
             return Done::default();
         };
         operation.result = Some(result);
-        if operation.is_left {
+        if operation.is_abandoned {
             let left = self.0.remove(key);
             return Done {
                 waker: None,
@@ -129,7 +129,7 @@ impl Waiting {
         let key = home.operations().0.insert(Operation {
             waker: None,
             result: None,
-            is_left: false,
+            is_abandoned: false,
             memory,
             opens: matches!(request, Request::Open { .. }),
         });
@@ -180,7 +180,7 @@ impl Drop for Waiting {
             drop(done.orphan());
             return;
         }
-        operation.is_left = true;
+        operation.is_abandoned = true;
         let waker = operation.waker.take();
         drop(operations);
         drop(waker);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 
-use crate::bell::across;
+use crate::doorbell::across;
 use crate::home::current;
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
 use crate::timer::sleep;
@@ -24,7 +24,7 @@ pub const FILE_THREADS: usize = 64;
 const IDLE: Duration = Duration::from_secs(10);
 
 /// The poll interval of [`quiesce`].
-const QUIESCE_LOOK: Duration = Duration::from_millis(1);
+const QUIESCE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
@@ -32,7 +32,7 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 #[derive(Debug)]
 pub(crate) struct Pool {
     shared: Arc<Shared>,
-    most: Cell<usize>,
+    max: Cell<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -53,15 +53,15 @@ struct State {
 }
 
 impl Pool {
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self {
             shared: Arc::default(),
-            most: Cell::new(most),
+            max: Cell::new(max),
         }
     }
 
-    pub(crate) fn set_limit(&self, most: usize) {
-        self.most.set(most);
+    pub(crate) fn set_limit(&self, max: usize) {
+        self.max.set(max);
     }
 
     /// Queues `job`. Jobs start in the order in which they were queued.
@@ -74,7 +74,7 @@ impl Pool {
             self.shared.wanted.notify_one();
             return;
         }
-        if state.threads >= self.most.get() {
+        if state.threads >= self.max.get() {
             return;
         }
         state.threads += 1;
@@ -110,14 +110,14 @@ pub(crate) fn start_thread(work: impl FnOnce() + Send + 'static) -> std::io::Res
     let shard = thread::current();
     let name = format!("{}-io", shard.name().unwrap_or("shard"));
     let thread = thread::Builder::new().name(name).spawn(|| {
-        leave_core();
+        unpin();
         work();
     });
     thread.map(drop)
 }
 
 /// Sets this thread's CPU affinity to that of the process's main thread.
-fn leave_core() {
+fn unpin() {
     // SAFETY: an all-zero `cpu_set_t` is valid, and the calls access only that set.
     unsafe {
         let mut cores: libc::cpu_set_t = std::mem::zeroed();
@@ -178,7 +178,7 @@ impl std::fmt::Debug for State {
 /// If `work` panics.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, receiver) = oneshot::channel();
-    current().run_beside(Box::new(move || {
+    current().run_blocking(Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         // The caller may have stopped waiting.
         let _ = sender.send(outcome.map_err(|_| "a blocking task panicked"));
@@ -199,7 +199,7 @@ pub fn reserve_threads(disks: usize) {
 
 /// Waits until all [`blocking`] work of this shard has finished.
 pub async fn quiesce() {
-    while !current().is_idle_beside() {
-        sleep(QUIESCE_LOOK).await;
+    while !current().is_blocking_pool_idle() {
+        sleep(QUIESCE_POLL_INTERVAL).await;
     }
 }

@@ -46,11 +46,11 @@ pub fn kind() -> Kind {
 
 /// The reason why [`Kind::Uring`] is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Lacking {
+pub enum UnavailableReason {
     /// The kernel does not support these operations.
     Operations(Vec<&'static str>),
     /// Creating or probing a ring failed with this error number.
-    Refused(i32),
+    Rejected(i32),
 }
 
 /// The operations that this crate and glommio use. The newest of them, and the probe itself,
@@ -80,20 +80,21 @@ const OPERATIONS: [(&str, u8); 18] = [
 ///
 /// # Errors
 /// The reason why io_uring is unavailable.
-pub fn probe() -> Result<(), Lacking> {
-    let refused = |error: io::Error| Lacking::Refused(error.raw_os_error().unwrap_or(libc::EIO));
-    let ring = IoUring::new(2).map_err(refused)?;
+pub fn probe() -> Result<(), UnavailableReason> {
+    let rejected =
+        |error: io::Error| UnavailableReason::Rejected(error.raw_os_error().unwrap_or(libc::EIO));
+    let ring = IoUring::new(2).map_err(rejected)?;
     let mut probe = Probe::new();
     ring.submitter()
         .register_probe(&mut probe)
-        .map_err(refused)?;
+        .map_err(rejected)?;
     let missing = OPERATIONS
         .iter()
         .filter(|(_, code)| !probe.is_supported(*code));
     let missing: Vec<_> = missing.map(|(name, _)| *name).collect();
     match missing.is_empty() {
         true => Ok(()),
-        false => Err(Lacking::Operations(missing)),
+        false => Err(UnavailableReason::Operations(missing)),
     }
 }
 
@@ -169,6 +170,6 @@ pub fn run<F: Future>(kind: Kind, future: F) -> io::Result<F::Output> {
 
 #[cfg(feature = "simulated")]
 fn needs_world() -> io::Error {
-    let why = "a simulated shard is started by its `simulated::World`";
-    io::Error::new(io::ErrorKind::Unsupported, why)
+    let reason = "a simulated shard is started by its `simulated::World`";
+    io::Error::new(io::ErrorKind::Unsupported, reason)
 }

@@ -20,8 +20,8 @@ static ALLOCATOR: Counting = Counting;
 
 /// As many rounds of a race as fit into a second.
 fn rounds() -> impl Iterator<Item = u32> {
-    let began = Instant::now();
-    (0..).take_while(move |_| began.elapsed() < Duration::from_secs(1))
+    let started_at = Instant::now();
+    (0..).take_while(move |_| started_at.elapsed() < Duration::from_secs(1))
 }
 
 /// Spins until `flag` is set. The bound keeps a test fast when the other thread has no core.
@@ -43,17 +43,17 @@ fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
             for round in rounds() {
                 let flags = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
                 let (theirs, result) = (Arc::clone(&flags), Arc::clone(&result));
-                let mut answer = Box::pin(blocking(move || {
+                let mut response = Box::pin(blocking(move || {
                     theirs[0].store(true, Ordering::Release);
                     spin_until(&theirs[1]);
                     result
                 }));
-                poll_once(&mut answer).await;
+                poll_once(&mut response).await;
                 spin_until(&flags[0]);
                 flags[1].store(true, Ordering::Release);
                 // Moves the drop across the instructions of the send.
                 (0..round % 64).for_each(|_| spin_loop());
-                drop(answer);
+                drop(response);
                 // Lets the driver release the posted wakers.
                 if round % 1024 == 0 {
                     yield_to_all().await;

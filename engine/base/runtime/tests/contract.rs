@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_lite::future::{or, poll_once};
 use millrace_runtime::{
     Access, Class, Handle, Kind, Start, across, blocking, is_over, now, place, quiesce, random,
-    readable, sleep, spawn, stay_awake, take_stats, wake_together, wall, writable, yield_to_all,
+    readable, sleep, spawn, stay_awake, take_stats, wake_batch, wall, writable, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -51,7 +51,7 @@ fn simulate<F: Future<Output = ()> + 'static>(body: &impl Fn() -> F) {
         let world = World::new(seed);
         let ended = world.start(ProcessId(1), ShardId(0), body());
         let day = Duration::from_secs(24 * 60 * 60);
-        let has_ended = world.run_until(day, || ended.is_there());
+        let has_ended = world.run_until(day, || ended.has_result());
         assert!(has_ended, "it waits for ever with seed {seed}");
     }
 }
@@ -178,19 +178,19 @@ fn a_dropped_timer_wakes_no_task() {
 fn wakeups_from_other_threads_arrive() {
     run(|| async {
         let (sender, receiver) = flume::bounded::<flume::Sender<u32>>(1);
-        let answering = std::thread::spawn(move || {
-            for (question, number) in receiver.into_iter().zip(0..) {
+        let responding = std::thread::spawn(move || {
+            for (query, number) in receiver.into_iter().zip(0..) {
                 std::thread::sleep(number % 3 * MILLI);
-                question.send(number).unwrap();
+                query.send(number).unwrap();
             }
         });
         for number in 0..200 {
-            let (answer, answered) = flume::bounded(1);
-            sender.send(answer).unwrap();
-            assert_eq!(across(answered.recv_async()).await, Ok(number));
+            let (response, responded) = flume::bounded(1);
+            sender.send(response).unwrap();
+            assert_eq!(across(responded.recv_async()).await, Ok(number));
         }
         drop(sender);
-        answering.join().unwrap();
+        responding.join().unwrap();
     });
 }
 
@@ -231,9 +231,9 @@ fn another_thread_can_wake_a_parked_shard() {
 #[test]
 fn shards_that_are_woken_together_all_run() {
     run(|| async {
-        let (answer, answers) = flume::unbounded();
+        let (response, responses) = flume::unbounded();
         let others = [Kind::Uring, Kind::Uring, Kind::Uring, Kind::Portable].map(|kind| {
-            let ((sender, receiver), answer) = (flume::unbounded::<u32>(), answer.clone());
+            let ((sender, receiver), response) = (flume::unbounded::<u32>(), response.clone());
             let how = Start {
                 name: "woken".to_owned(),
                 core: None,
@@ -241,7 +241,7 @@ fn shards_that_are_woken_together_all_run() {
             };
             let echo = async move || {
                 while let Ok(number) = across(receiver.recv_async()).await {
-                    answer.send(number).unwrap();
+                    response.send(number).unwrap();
                 }
             };
             (sender, millrace_runtime::start(&how, echo).unwrap())
@@ -249,13 +249,13 @@ fn shards_that_are_woken_together_all_run() {
         // After the long pauses the shards are asleep.
         for (pause, count) in [(0, 4), (1, 4), (150, 4), (150, 1), (150, 2)] {
             sleep(pause * MILLI).await;
-            wake_together(|| {
+            wake_batch(|| {
                 others[..count]
                     .iter()
                     .for_each(|(sender, _)| sender.send(pause).unwrap())
             });
             for _ in 0..count {
-                assert_eq!(across(answers.recv_async()).await, Ok(pause));
+                assert_eq!(across(responses.recv_async()).await, Ok(pause));
             }
         }
         for (sender, running) in others {
@@ -376,15 +376,15 @@ fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
         });
         yield_to_all().await;
         drop::<millrace_runtime::Task<()>>(ended);
-        let goes_on = Rc::<Cell<bool>>::default();
-        let went_on = Rc::clone(&goes_on);
+        let has_more = Rc::<Cell<bool>>::default();
+        let went_on = Rc::clone(&has_more);
         let detached = async move {
             sleep(MILLI).await;
             went_on.set(true);
         };
         spawn(Class::Foreground, detached).detach();
         sleep(20 * MILLI).await;
-        assert!(is_dropped.load(Ordering::SeqCst) && goes_on.get());
+        assert!(is_dropped.load(Ordering::SeqCst) && has_more.get());
     });
 }
 
@@ -628,25 +628,25 @@ fn a_request_is_served_while_other_futures_are_pending() {
             core: None,
             kind,
         };
-        let answering = millrace_runtime::start(&how, move || answer(socket, ended)).unwrap();
+        let responding = millrace_runtime::start(&how, move || respond(socket, ended)).unwrap();
         let caller = UdpSocket::bind("127.0.0.1:0").unwrap();
         caller.connect(to).unwrap();
         let timeout = Some(Duration::from_secs(10));
         caller.set_read_timeout(timeout).unwrap();
-        for question in 0..2_000_u64 {
-            let pause = if question % 8 == 0 { 7_000 } else { 150 };
-            std::thread::sleep(Duration::from_micros(question * 37 % pause));
-            caller.send(&question.to_le_bytes()).unwrap();
-            let mut answer = [0; 8];
-            caller.recv(&mut answer).unwrap();
-            assert_eq!(u64::from_le_bytes(answer), question);
+        for query in 0..2_000_u64 {
+            let pause = if query % 8 == 0 { 7_000 } else { 150 };
+            std::thread::sleep(Duration::from_micros(query * 37 % pause));
+            caller.send(&query.to_le_bytes()).unwrap();
+            let mut response = [0; 8];
+            caller.recv(&mut response).unwrap();
+            assert_eq!(u64::from_le_bytes(response), query);
         }
         end.send(()).unwrap();
-        answering.join().unwrap();
+        responding.join().unwrap();
     }
 }
 
-async fn answer(socket: UdpSocket, ended: flume::Receiver<()>) {
+async fn respond(socket: UdpSocket, ended: flume::Receiver<()>) {
     socket.set_nonblocking(true).unwrap();
     for micros in [700, 3_100, 11_000, 24_000] {
         let ticking = async move {
@@ -668,11 +668,11 @@ async fn answer(socket: UdpSocket, ended: flume::Receiver<()>) {
         }
     };
     spawn(Class::CatchUp, opening).detach();
-    let answering = async {
-        let mut question = [0; 8];
+    let responding = async {
+        let mut query = [0; 8];
         loop {
-            match socket.recv_from(&mut question) {
-                Ok((_, from)) => drop(socket.send_to(&question, from).unwrap()),
+            match socket.recv_from(&mut query) {
+                Ok((_, from)) => drop(socket.send_to(&query, from).unwrap()),
                 Err(_) => {
                     let silence = sleep(Duration::from_secs(30));
                     or(readable(socket.as_raw_fd()), silence).await;
@@ -683,7 +683,7 @@ async fn answer(socket: UdpSocket, ended: flume::Receiver<()>) {
     let ended = async {
         let _ = across(ended.recv_async()).await;
     };
-    or(answering, ended).await;
+    or(responding, ended).await;
 }
 
 #[test]

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use millrace_runtime::{Class, Kind, Start, across, spawn};
 
 /// Requests per runtime. With a 1 ms preemption timer, one in a thousand is lost.
-const QUESTIONS: u64 = 3000;
+const REQUESTS: u64 = 3000;
 
 /// The usual upper bound on the response time, in microseconds.
-const LONGEST_WAY: u64 = 150;
+const MAX_RESPONSE_US: u64 = 150;
 
 /// The length of each pause. It exceeds the time slice of the shard's tasks.
 static HOLD: libc::timespec = libc::timespec {
@@ -31,9 +31,9 @@ fn handle_signal() {
 }
 
 /// Pauses a thread at some point between its wake-up and its response.
-fn disturb(thread: libc::pid_t, question: u64) {
+fn disturb(thread: libc::pid_t, query: u64) {
     // Vary the delay to cover every point.
-    let after = Duration::from_micros(question * 37 % LONGEST_WAY);
+    let after = Duration::from_micros(query * 37 % MAX_RESPONSE_US);
     let until = Instant::now() + after;
     while Instant::now() < until {
         std::hint::spin_loop();
@@ -53,25 +53,25 @@ fn a_descheduled_thread_still_responds() {
             kind,
         };
         let shard = millrace_runtime::start(&how, || async move {
-            let answering = async move {
-                while let Ok(answer) = across(receiver.recv_async()).await {
+            let responding = async move {
+                while let Ok(response) = across(receiver.recv_async()).await {
                     // SAFETY: a system call without arguments.
-                    answer.send(unsafe { libc::gettid() }).ok();
+                    response.send(unsafe { libc::gettid() }).ok();
                 }
             };
-            spawn(Class::Foreground, answering).await;
+            spawn(Class::Foreground, responding).await;
         });
-        let question = |disturbed: Option<(libc::pid_t, u64)>| {
-            let (answer, answered) = flume::bounded(1);
-            sender.send(answer).unwrap();
-            if let Some((thread, question)) = disturbed {
-                disturb(thread, question);
+        let query = |disturbed: Option<(libc::pid_t, u64)>| {
+            let (response, responded) = flume::bounded(1);
+            sender.send(response).unwrap();
+            if let Some((thread, query)) = disturbed {
+                disturb(thread, query);
             }
             // Nothing else wakes the shard.
-            answered.recv_timeout(Duration::from_secs(10))
+            responded.recv_timeout(Duration::from_secs(10))
         };
-        let thread = question(None).unwrap();
-        let lost = (0..QUESTIONS).find(|number| question(Some((thread, *number))).is_err());
+        let thread = query(None).unwrap();
+        let lost = (0..REQUESTS).find(|number| query(Some((thread, *number))).is_err());
         assert_eq!(lost, None, "this question was never answered on {kind}");
         drop(sender);
         shard.unwrap().join().unwrap();

@@ -34,11 +34,11 @@ async fn echo(transport: Transport) {
     let listener = listen(PORT, transport, Some("server".into()));
     loop {
         let connection = listener.accept().await;
-        millrace_runtime::spawn(millrace_runtime::Class::Foreground, answer(connection)).detach();
+        millrace_runtime::spawn(millrace_runtime::Class::Foreground, respond(connection)).detach();
     }
 }
 
-async fn answer(connection: Connection) {
+async fn respond(connection: Connection) {
     while let Ok((send, recv)) = connection.accept().await {
         let copying = async move {
             while let Ok(Some(bytes)) = recv.read(10_000).await {
@@ -109,7 +109,7 @@ fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
             };
             futures_lite::future::or(reading, sending).await
         });
-        assert!(world.run_until(LONG, || received.is_there()));
+        assert!(world.run_until(LONG, || received.has_result()));
         assert!(received.take().unwrap() == expected);
     }
 }
@@ -163,14 +163,14 @@ fn a_pause_is_survived_if_it_is_short() {
         world.pause(SERVER);
         world.run_for(pause);
         world.resume(SERVER);
-        assert!(world.run_until(LONG, || seen.is_there()));
+        assert!(world.run_until(LONG, || seen.has_result()));
         assert_eq!(seen.take(), Some(survives));
     }
 }
 
 #[test]
 fn each_transport_detects_process_exit() {
-    for (transport, why) in [
+    for (transport, reason) in [
         (Transport::Tcp, Lost::Reset),
         (Transport::Quic, Lost::Silent),
     ] {
@@ -188,9 +188,9 @@ fn each_transport_detects_process_exit() {
         });
         world.run_for(Duration::from_millis(100));
         world.end(SERVER);
-        assert!(world.run_until(LONG, || seen.is_there()));
+        assert!(world.run_until(LONG, || seen.has_result()));
         let (_, lost, refused) = seen.take().unwrap();
-        assert_eq!((lost, refused), (why, Some(true)));
+        assert_eq!((lost, refused), (reason, Some(true)));
         let again = world.start(CLIENT, ShardId(0), async move {
             connect(call(Transport::Tcp)).await.map(drop)
         });
@@ -229,7 +229,7 @@ fn close_and_reset_codes_reach_the_peer() {
         assert_eq!(send.stopped().await, Ok(None));
         connection.closed().await
     });
-    assert!(world.run_until(LONG, || server.is_there() && client.is_there()));
+    assert!(world.run_until(LONG, || server.has_result() && client.has_result()));
     let reason = "enough".into();
     assert_eq!(client.take(), Some(Lost::Closed { code: 9, reason }));
 }

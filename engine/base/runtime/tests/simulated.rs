@@ -52,7 +52,7 @@ fn history(seed: u64) -> (u64, Vec<u32>) {
         world.start(process, shard, work)
     });
     let workers: Vec<_> = workers.collect();
-    let have_ended = || workers.iter().all(|worker| worker.is_there());
+    let have_ended = || workers.iter().all(|worker| worker.has_result());
     assert!(world.run_until(60 * SECOND, have_ended));
     (world.trace(), log.take())
 }
@@ -130,18 +130,24 @@ fn time_advances_only_when_no_task_is_runnable() {
 fn an_overloaded_process_delays_tasks_but_runs_all() {
     let world = World::new(1);
     let (one_in, longest) = (4, SECOND);
-    world.overload(FIRST, Some(Overload { one_in, longest }));
+    world.overload(
+        FIRST,
+        Some(Overload {
+            one_in,
+            max_delay: longest,
+        }),
+    );
     let start = |process| -> Vec<_> {
         let all = (0..100).map(|_| world.start(process, SHARD, async {}));
         all.collect()
     };
     let (overloaded, others) = (start(FIRST), start(SECOND_PROCESS));
     world.run_for(Duration::ZERO);
-    let late = overloaded.iter().filter(|task| !task.is_there()).count();
+    let late = overloaded.iter().filter(|task| !task.has_result()).count();
     assert!((10..50).contains(&late), "{late} are late");
-    assert!(others.iter().all(|task| task.is_there()));
+    assert!(others.iter().all(|task| task.has_result()));
     world.run_for(longest);
-    assert!(overloaded.iter().all(|task| task.is_there()));
+    assert!(overloaded.iter().all(|task| task.has_result()));
 }
 
 #[test]
@@ -151,7 +157,7 @@ fn a_fault_point_delays_only_where_it_is_set_and_is_reported() {
     let here = world.start(FIRST, SHARD, fault_point("here"));
     let there = world.start(SECOND_PROCESS, SHARD, fault_point("there"));
     assert!(world.run_until(SECOND, || world.has_fault_point_hit()));
-    assert!(there.is_there() && !here.is_there());
+    assert!(there.has_result() && !here.has_result());
     let (process, name) = (FIRST, "here");
     assert_eq!(
         world.take_fault_point_hit(),
@@ -159,7 +165,7 @@ fn a_fault_point_delays_only_where_it_is_set_and_is_reported() {
     );
     assert_eq!(world.take_fault_point_hit(), None);
     world.run_for(2 * SECOND);
-    assert!(here.is_there());
+    assert!(here.has_result());
 }
 
 #[test]
@@ -207,18 +213,18 @@ fn a_killed_process_drops_its_tasks_and_stops() {
             place()
         });
         let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let doing = std::sync::Arc::clone(&done);
+        let activity = std::sync::Arc::clone(&done);
         world.start(FIRST, ShardId(1), async move {
-            blocking(move || doing.store(true, std::sync::atomic::Ordering::SeqCst)).await;
+            blocking(move || activity.store(true, std::sync::atomic::Ordering::SeqCst)).await;
         });
         let other = world.start(SECOND_PROCESS, SHARD, sleep_for(SECOND));
-        assert!(world.run_until(SECOND, || lived.is_there()));
+        assert!(world.run_until(SECOND, || lived.has_result()));
         world.end(FIRST);
         let lived = lived.take();
         assert!(lived.is_some() && dropped.get() == lived);
         let again = world.start(FIRST, SHARD, async { place() });
         world.run_for(2 * SECOND);
-        assert!(other.is_there(), "the other goes on");
+        assert!(other.has_result(), "the other goes on");
         assert_ne!(again.take(), lived, "it is another life");
         assert!(!done.load(std::sync::atomic::Ordering::SeqCst));
     }
@@ -262,8 +268,11 @@ fn real_files_are_unavailable() {
 
 #[test]
 fn only_a_world_starts_a_simulated_shard() {
-    let refused = millrace_runtime::run(Kind::Simulated, async {});
-    assert_eq!(refused.unwrap_err().kind(), std::io::ErrorKind::Unsupported);
+    let rejected = millrace_runtime::run(Kind::Simulated, async {});
+    assert_eq!(
+        rejected.unwrap_err().kind(),
+        std::io::ErrorKind::Unsupported
+    );
     let world = World::new(1);
     let own = world.start(FIRST, SHARD, async { kind() });
     world.run_for(MILLI);

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use millrace_kafka::AlterUserScramCredentialsRequest;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{CredentialChange, ScramCredential, ScramMechanism};
 use ring::{digest, hmac, pbkdf2};
 
@@ -143,7 +143,7 @@ pub fn for_every_mechanism(
 #[must_use]
 pub fn validate(
     request: &AlterUserScramCredentialsRequest,
-) -> BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> {
+) -> BTreeMap<String, Result<Vec<CredentialChange>, Rejection>> {
     let deletions = request.deletions.iter().map(|gone| {
         let change = known_mechanism(gone.mechanism).map(|mechanism| CredentialChange {
             mechanism,
@@ -164,15 +164,15 @@ pub fn validate(
         (&new.name, new.mechanism, change)
     });
     let mut seen = BTreeSet::new();
-    let mut users: BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> = BTreeMap::new();
+    let mut users: BTreeMap<String, Result<Vec<CredentialChange>, Rejection>> = BTreeMap::new();
     for (name, mechanism, change) in deletions.chain(upsertions) {
         let change = match seen.insert((name, mechanism)) {
-            _ if name.is_empty() => refuse(
+            _ if name.is_empty() => reject(
                 ErrorCode::UnacceptableCredential,
                 "the user name must not be empty",
             ),
             true => change,
-            false => refuse(
+            false => reject(
                 ErrorCode::DuplicateResource,
                 "a request may alter each credential only once",
             ),
@@ -180,16 +180,16 @@ pub fn validate(
         let changes = users.entry(name.clone()).or_insert(Ok(Vec::new()));
         match (changes.as_mut(), change) {
             (Ok(known), Ok(change)) => known.push(change),
-            (Ok(_), Err(refusal)) => *changes = Err(refusal),
+            (Ok(_), Err(rejection)) => *changes = Err(rejection),
             (Err(_), _) => {}
         }
     }
     users
 }
 
-fn known_mechanism(number: i8) -> Result<ScramMechanism, Refusal> {
+fn known_mechanism(number: i8) -> Result<ScramMechanism, Rejection> {
     let unknown = || {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::UnsupportedSaslMechanism,
             "passwords are for SCRAM-SHA-256 (1) and SCRAM-SHA-512 (2)",
         )
@@ -202,24 +202,24 @@ fn check_strength(
     iterations: i32,
     salt: &[u8],
     salted: &Secret,
-) -> Result<u32, Refusal> {
+) -> Result<u32, Rejection> {
     let rounds = u32::try_from(iterations).ok();
     let Some(rounds) = rounds.filter(|rounds| ITERATIONS.contains(rounds)) else {
-        let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
-        let message = format!("{iterations} iterations: the allowed range is {least} to {most}");
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+        let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
+        let message = format!("{iterations} iterations: the allowed range is {min} to {max}");
+        return Err(Rejection::new(ErrorCode::UnacceptableCredential, message));
     };
     match salted.expose().len() == mechanism.hash_len() && !salt.is_empty() {
         true => Ok(rounds),
-        false => refuse(
+        false => reject(
             ErrorCode::UnacceptableCredential,
             "the salted password must have the length of its hash, and the salt must not be empty",
         ),
     }
 }
 
-fn refuse<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
-    Err(Refusal::new(code, message))
+fn reject<T>(code: ErrorCode, message: &str) -> Result<T, Rejection> {
+    Err(Rejection::new(code, message))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Converts users and rules to and from their native-protocol form.
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, AclFilter, CredentialChange, Operation, ResourceType, ScramCredential, ScramMechanism,
 };
@@ -31,27 +31,29 @@ pub fn passwords_to_wire(changes: Vec<CredentialChange>) -> Vec<StoredPassword> 
 /// # Errors
 /// `UNSUPPORTED_SASL_MECHANISM` for an unknown mechanism. `UNACCEPTABLE_CREDENTIAL` for an empty
 /// list or an iteration count out of range.
-pub fn passwords_from_wire(stored: Vec<StoredPassword>) -> Result<Vec<CredentialChange>, Refusal> {
+pub fn passwords_from_wire(
+    stored: Vec<StoredPassword>,
+) -> Result<Vec<CredentialChange>, Rejection> {
     if stored.is_empty() {
         let message = "a user needs a password for at least one mechanism";
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+        return Err(Rejection::new(ErrorCode::UnacceptableCredential, message));
     }
     stored.into_iter().map(password_from_wire).collect()
 }
 
-fn password_from_wire(stored: StoredPassword) -> Result<CredentialChange, Refusal> {
-    let refuse = |code, message: String| Err(Refusal::new(code, message));
+fn password_from_wire(stored: StoredPassword) -> Result<CredentialChange, Rejection> {
+    let reject = |code, message: String| Err(Rejection::new(code, message));
     let Some(mechanism) = ScramMechanism::from_number(stored.mechanism) else {
         let message = format!("there is no mechanism {}", stored.mechanism);
-        return refuse(ErrorCode::UnsupportedSaslMechanism, message);
+        return reject(ErrorCode::UnsupportedSaslMechanism, message);
     };
     if !ITERATIONS.contains(&stored.iterations) {
-        let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
+        let (min, max) = (ITERATIONS.start(), ITERATIONS.end());
         let message = format!(
-            "{} iterations: the allowed range is {least} to {most}",
+            "{} iterations: the allowed range is {min} to {max}",
             stored.iterations
         );
-        return refuse(ErrorCode::UnacceptableCredential, message);
+        return reject(ErrorCode::UnacceptableCredential, message);
     }
     Ok(CredentialChange {
         mechanism,
@@ -82,7 +84,7 @@ pub fn rule_to_wire(acl: &Acl) -> AccessRule {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if the rule is invalid.
-pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Refusal> {
+pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Rejection> {
     created_acl(&millrace_kafka::AclCreation {
         resource_type: rule.resource,
         resource_name: rule.name.clone(),
@@ -98,7 +100,7 @@ pub fn rule_from_wire(rule: &AccessRule) -> Result<Acl, Refusal> {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn filter_from_wire(wire_filter: &RuleFilter) -> Result<AclFilter, Refusal> {
+pub fn filter_from_wire(wire_filter: &RuleFilter) -> Result<AclFilter, Rejection> {
     let numbers = [
         wire_filter.resource,
         wire_filter.pattern,
@@ -115,11 +117,14 @@ pub fn filter_from_wire(wire_filter: &RuleFilter) -> Result<AclFilter, Refusal> 
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn right_from_wire(operation: i8, resource: i8) -> Result<(Operation, ResourceType), Refusal> {
+pub fn permission_from_wire(
+    operation: i8,
+    resource: i8,
+) -> Result<(Operation, ResourceType), Rejection> {
     let right = Operation::from_number(operation).zip(ResourceType::from_number(resource));
     right.ok_or_else(|| {
         let message = format!("there is no operation {operation}, or no resource {resource}");
-        Refusal::new(ErrorCode::InvalidRequest, message)
+        Rejection::new(ErrorCode::InvalidRequest, message)
     })
 }
 

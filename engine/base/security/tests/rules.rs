@@ -10,7 +10,7 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::quorum::Index;
 use millrace_security::Principal;
-use millrace_security::rules::{Policy, Reason, Remedy, Remembered, Resource, Rules, Subject};
+use millrace_security::rules::{PermissionCache, Policy, Reason, Remedy, Resource, Rules, Subject};
 
 const ADDRESSES: [&str; 4] = ["10.0.0.1", "::ffff:10.1.2.3", "::1", "192.168.0.1"];
 const HOSTS: [&str; 5] = ["*", "10.0.0.1", "10.0.0.0/8", "0:0:0:0:0:0:0:1", "::/0"];
@@ -393,7 +393,7 @@ fn an_acl_change_clears_cached_decisions() {
         "orders",
     );
     let mut cluster = with(std::slice::from_ref(&allow));
-    let mut remembered = Remembered::default();
+    let mut remembered = PermissionCache::default();
     let before = Rules::new(&cluster, Policy::default());
     for _ in 0..2 {
         assert!(remembered.allows(&before, subject, Operation::Write, id, name));

@@ -18,8 +18,8 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::Index;
 use millrace_security::credentials::{SALT_LEN, for_every_mechanism};
 use millrace_security::sasl::{
-    Admission, AuthenticateAnswer, Decoy, GoodPasswords, JaasUsers, LoginFailure, Mechanism,
-    NONCE_LEN, Progress, SaslSettings, Session, Verifiers, WhyClosed,
+    Admission, AuthenticateResponse, CloseReason, Decoy, GoodPasswords, JaasUsers, LoginFailure,
+    Mechanism, NONCE_LEN, Progress, SaslSettings, Session, Verifiers,
 };
 use millrace_security::token::{KeySet, TokenRules, TokenVerifier};
 use millrace_security::{Now, Principal, Secret};
@@ -116,13 +116,13 @@ impl Broker {
         &mut self,
         session: &mut Session,
         message: &[u8],
-    ) -> (AuthenticateAnswer, bool) {
+    ) -> (AuthenticateResponse, bool) {
         let now = self.now();
         let api = ApiKey::SaslAuthenticate;
         assert_eq!(session.admit(now, api.key(), 2), Admission::Login);
         let mut by = self.verifiers();
         match session.authenticate(now, message, [9; NONCE_LEN], &by) {
-            Progress::Answer(answer) => (answer, false),
+            Progress::Response(response) => (response, false),
             Progress::Check(check) => (session.password_checked(now, check.run(), &mut by), true),
         }
     }
@@ -130,8 +130,8 @@ impl Broker {
     fn greet(&self, session: &mut Session, mechanism: Mechanism) {
         let api = ApiKey::SaslHandshake;
         assert_eq!(session.admit(self.now(), api.key(), 1), Admission::Login);
-        let answer = session.handshake(1, mechanism.name(), &Mechanism::ALL);
-        assert_eq!((answer.code, answer.closes), (ErrorCode::None, false));
+        let response = session.handshake(1, mechanism.name(), &Mechanism::ALL);
+        assert_eq!((response.code, response.closes), (ErrorCode::None, false));
     }
 
     fn plain(
@@ -139,7 +139,7 @@ impl Broker {
         session: &mut Session,
         user: &str,
         password: &str,
-    ) -> (AuthenticateAnswer, bool) {
+    ) -> (AuthenticateResponse, bool) {
         self.greet(session, Mechanism::Plain);
         self.authenticate(session, format!("\0{user}\0{password}").as_bytes())
     }
@@ -150,7 +150,7 @@ impl Broker {
         mechanism: Mechanism,
         user: &str,
         password: &str,
-    ) -> Result<(), AuthenticateAnswer> {
+    ) -> Result<(), AuthenticateResponse> {
         self.greet(session, mechanism);
         let bare = format!(
             "n={},r=clients",
@@ -162,10 +162,10 @@ impl Broker {
             (ErrorCode::None, None)
         );
         let (last, proof_of_broker) = prove(mechanism, &bare, &server_first.auth_bytes, password);
-        let (answer, _) = self.authenticate(session, &last);
-        match answer.code {
-            ErrorCode::None => assert_eq!(answer.auth_bytes, proof_of_broker),
-            _ => return Err(answer),
+        let (response, _) = self.authenticate(session, &last);
+        match response.code {
+            ErrorCode::None => assert_eq!(response.auth_bytes, proof_of_broker),
+            _ => return Err(response),
         }
         Ok(())
     }
@@ -232,18 +232,18 @@ fn prove(
         .collect();
     let of_broker = mac(&mac(&salted, b"Server Key"), messages.as_bytes());
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-    let answer = format!("v={}", BASE64_STANDARD.encode(of_broker));
-    (last.into_bytes(), answer.into_bytes())
+    let response = format!("v={}", BASE64_STANDARD.encode(of_broker));
+    (last.into_bytes(), response.into_bytes())
 }
 
-fn refused(answer: &AuthenticateAnswer) -> Option<&LoginFailure> {
-    assert_eq!(answer.code, ErrorCode::SaslAuthenticationFailed);
-    let message = answer.message.as_deref().unwrap();
+fn rejected(response: &AuthenticateResponse) -> Option<&LoginFailure> {
+    assert_eq!(response.code, ErrorCode::SaslAuthenticationFailed);
+    let message = response.message.as_deref().unwrap();
     assert!(
         message.ends_with("the credentials are not valid"),
         "{message}"
     );
-    answer.failure.as_ref()
+    response.failure.as_ref()
 }
 
 #[test]
@@ -257,9 +257,12 @@ fn one_password_works_with_every_mechanism() {
         assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
     }
     let mut session = Session::new();
-    let (answer, _) = broker.plain(&mut session, ALICE, PASSWORD);
+    let (response, _) = broker.plain(&mut session, ALICE, PASSWORD);
     // librdkafka and aiokafka require empty `auth_bytes`.
-    assert_eq!((answer.code, answer.auth_bytes.len()), (ErrorCode::None, 0));
+    assert_eq!(
+        (response.code, response.auth_bytes.len()),
+        (ErrorCode::None, 0)
+    );
     assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
 }
 
@@ -269,22 +272,22 @@ fn wrong_passwords_and_unknown_users_look_alike() {
     for mechanism in SCRAM {
         let mut fail = |user: &str| {
             let mut session = Session::new();
-            let refused = broker
+            let rejected = broker
                 .scram(&mut session, mechanism, user, "wrong")
                 .unwrap_err();
             assert_eq!(session.principal(), None);
-            refused
+            rejected
         };
         let (wrong, unknown) = (fail(ALICE), fail("nobody"));
-        assert_eq!(refused(&wrong), Some(&LoginFailure::WrongPassword));
-        assert_eq!(refused(&unknown), Some(&LoginFailure::UnknownUser));
+        assert_eq!(rejected(&wrong), Some(&LoginFailure::WrongPassword));
+        assert_eq!(rejected(&unknown), Some(&LoginFailure::UnknownUser));
         assert_eq!(wrong.message, unknown.message);
     }
     let (wrong, was_checked) = broker.plain(&mut Session::new(), ALICE, "wrong");
     let (unknown, was_checked_too) = broker.plain(&mut Session::new(), "nobody", "wrong");
     assert!(was_checked && was_checked_too, "both take as long");
-    assert_eq!(refused(&wrong), Some(&LoginFailure::WrongPassword));
-    assert_eq!(refused(&unknown), Some(&LoginFailure::UnknownUser));
+    assert_eq!(rejected(&wrong), Some(&LoginFailure::WrongPassword));
+    assert_eq!(rejected(&unknown), Some(&LoginFailure::UnknownUser));
     assert_eq!(wrong.message, unknown.message);
 }
 
@@ -292,8 +295,8 @@ fn wrong_passwords_and_unknown_users_look_alike() {
 fn verified_passwords_are_cached_until_changed() {
     let mut broker = Broker::new(0);
     let try_it = |broker: &mut Broker, password: &str| {
-        let (answer, was_checked) = broker.plain(&mut Session::new(), ALICE, password);
-        (answer.code == ErrorCode::None, was_checked)
+        let (response, was_checked) = broker.plain(&mut Session::new(), ALICE, password);
+        (response.code == ErrorCode::None, was_checked)
     };
     assert_eq!(try_it(&mut broker, PASSWORD), (true, true));
     assert_eq!(try_it(&mut broker, PASSWORD), (true, false));
@@ -324,8 +327,8 @@ fn a_password_change_during_login_fails_the_login() {
         let (server_first, _) = broker.authenticate(&mut session, b"n,,n=bob,r=clients");
         let (last, _) = prove(mechanism, "n=bob,r=clients", &server_first.auth_bytes, "p");
         broker.set_password("bob", "new");
-        let (answer, _) = broker.authenticate(&mut session, &last);
-        assert_eq!(refused(&answer), Some(&LoginFailure::WrongPassword));
+        let (response, _) = broker.authenticate(&mut session, &last);
+        assert_eq!(rejected(&response), Some(&LoginFailure::WrongPassword));
     }
     let mut broker = Broker::new(0);
     broker.set_password("bob", "p");
@@ -338,8 +341,8 @@ fn a_password_change_during_login_fails_the_login() {
     };
     let checked = check.run();
     broker.set_password("bob", "new");
-    let answer = session.password_checked(now, checked, &mut broker.verifiers());
-    assert_eq!(refused(&answer), Some(&LoginFailure::WrongPassword));
+    let response = session.password_checked(now, checked, &mut broker.verifiers());
+    assert_eq!(rejected(&response), Some(&LoginFailure::WrongPassword));
 }
 
 #[test]
@@ -377,9 +380,9 @@ fn impersonation_is_rejected() {
     ] {
         let mut session = Session::new();
         broker.greet(&mut session, mechanism);
-        let (answer, _) = broker.authenticate(&mut session, message.as_bytes());
+        let (response, _) = broker.authenticate(&mut session, message.as_bytes());
         assert_eq!(
-            refused(&answer),
+            rejected(&response),
             Some(&LoginFailure::OtherAuthorized),
             "{mechanism}"
         );
@@ -387,8 +390,8 @@ fn impersonation_is_rejected() {
     // aiokafka sends its own name as the authorization id.
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
-    let (answer, _) = broker.authenticate(&mut session, b"alice\0alice\0p");
-    assert_eq!(answer.code, ErrorCode::None);
+    let (response, _) = broker.authenticate(&mut session, b"alice\0alice\0p");
+    assert_eq!(response.code, ErrorCode::None);
 }
 
 #[test]
@@ -400,7 +403,7 @@ fn unauthenticated_clients_reach_only_three_apis() {
         let expected = match api {
             ApiKey::ApiVersions => Admission::Serve,
             ApiKey::SaslHandshake => Admission::Login,
-            _ => Admission::Close(WhyClosed::NoLogin),
+            _ => Admission::Close(CloseReason::NoLogin),
         };
         assert_eq!(admission, expected, "{api:?}");
     }
@@ -410,28 +413,28 @@ fn unauthenticated_clients_reach_only_three_apis() {
     assert_eq!(session.admit(now, versions, 99), Admission::Serve);
     assert_eq!(session.admit(now, versions, 4), Admission::Serve);
     let again = session.admit(now, versions, 4);
-    assert_eq!(again, Admission::Close(WhyClosed::NoLogin));
+    assert_eq!(again, Admission::Close(CloseReason::NoLogin));
     let unknown = Session::new().admit(now, 999, 0);
-    assert_eq!(unknown, Admission::Close(WhyClosed::NoLogin));
+    assert_eq!(unknown, Admission::Close(CloseReason::NoLogin));
     // After the handshake, any request other than SaslAuthenticate closes the connection.
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::Plain);
     let metadata = session.admit(now, ApiKey::Metadata.key(), 12);
     assert_eq!(metadata, Admission::IllegalState { closes: true });
     let after = session.admit(now, ApiKey::SaslAuthenticate.key(), 2);
-    assert_eq!(after, Admission::Close(WhyClosed::NoLogin));
+    assert_eq!(after, Admission::Close(CloseReason::NoLogin));
 }
 
 #[test]
 fn a_client_may_try_another_mechanism() {
     let mut session = Session::new();
-    let answer = session.handshake(1, "GSSAPI", &SCRAM);
-    assert_eq!(answer.code, ErrorCode::UnsupportedSaslMechanism);
-    assert_eq!(answer.mechanisms, ["SCRAM-SHA-256", "SCRAM-SHA-512"]);
-    assert!(!answer.closes);
-    let answer = session.handshake(1, "PLAIN", &SCRAM);
+    let response = session.handshake(1, "GSSAPI", &SCRAM);
+    assert_eq!(response.code, ErrorCode::UnsupportedSaslMechanism);
+    assert_eq!(response.mechanisms, ["SCRAM-SHA-256", "SCRAM-SHA-512"]);
+    assert!(!response.closes);
+    let response = session.handshake(1, "PLAIN", &SCRAM);
     assert_eq!(
-        answer.code,
+        response.code,
         ErrorCode::UnsupportedSaslMechanism,
         "it is not offered here"
     );
@@ -448,8 +451,8 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
     let unknown = session.handshake(0, "GSSAPI", &Mechanism::ALL);
     assert_eq!(unknown.code, ErrorCode::UnsupportedSaslMechanism);
     assert!(!session.expects_unframed());
-    let answer = session.handshake(0, "PLAIN", &Mechanism::ALL);
-    assert_eq!((answer.code, answer.closes), (ErrorCode::None, false));
+    let response = session.handshake(0, "PLAIN", &Mechanism::ALL);
+    assert_eq!((response.code, response.closes), (ErrorCode::None, false));
     assert!(session.expects_unframed());
     broker.authenticate(&mut session, format!("\0{ALICE}\0{PASSWORD}").as_bytes());
     assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
@@ -472,7 +475,7 @@ fn jaas_users_log_in_beside_stored_users_or_instead_of_them() {
     assert!(!app.is_revoked(&Cluster::default(), |name| name == "app"));
     assert!(app.is_revoked(&broker.users, |_| false));
     let (wrong, _) = broker.plain(&mut Session::new(), "app", PASSWORD);
-    assert_eq!(refused(&wrong), Some(&LoginFailure::WrongPassword));
+    assert_eq!(rejected(&wrong), Some(&LoginFailure::WrongPassword));
     let (stored, _) = broker.plain(&mut Session::new(), ALICE, PASSWORD);
     assert_eq!(stored.code, ErrorCode::None);
     for mechanism in SCRAM {
@@ -482,13 +485,13 @@ fn jaas_users_log_in_beside_stored_users_or_instead_of_them() {
             .unwrap();
         assert!(session.is_revoked(&broker.users, |_| false));
         for (user, password) in [("app", "guessed"), ("nobody", "secret"), ("nobody", "")] {
-            let refused = broker.scram(&mut Session::new(), mechanism, user, password);
-            assert!(refused.is_err(), "{user}:{password}");
+            let rejected = broker.scram(&mut Session::new(), mechanism, user, password);
+            assert!(rejected.is_err(), "{user}:{password}");
         }
     }
     broker.jaas_users = jaas_users().exclusive();
     let (stored, _) = broker.plain(&mut Session::new(), ALICE, PASSWORD);
-    assert_eq!(refused(&stored), Some(&LoginFailure::UnknownUser));
+    assert_eq!(rejected(&stored), Some(&LoginFailure::UnknownUser));
 }
 
 #[test]
@@ -511,8 +514,8 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
     broker.set_password("bob", "p");
     let fetch = ApiKey::Fetch.key();
     let mut session = Session::new();
-    let (answer, _) = broker.plain(&mut session, ALICE, PASSWORD);
-    assert_eq!(answer.session_lifetime_ms, 60_000);
+    let (response, _) = broker.plain(&mut session, ALICE, PASSWORD);
+    assert_eq!(response.session_lifetime_ms, 60_000);
     // At most once a second.
     broker.steady_ms += 999;
     let early = session.admit(broker.now(), ApiKey::SaslHandshake.key(), 1);
@@ -525,7 +528,7 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
     broker.steady_ms += 59_999;
     assert_eq!(session.admit(broker.now(), fetch, 12), Admission::Serve);
     broker.steady_ms += 1;
-    let expired = Admission::Close(WhyClosed::Expired);
+    let expired = Admission::Close(CloseReason::Expired);
     assert_eq!(session.admit(broker.now(), fetch, 12), expired);
     assert_eq!(
         session.admit(broker.now(), ApiKey::ApiVersions.key(), 4),
@@ -538,8 +541,8 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
     );
     assert_eq!(session.admit(broker.now(), fetch, 12), Admission::Serve);
     broker.steady_ms += 2_000;
-    let (answer, _) = broker.plain(&mut session, "bob", "p");
-    assert_eq!(refused(&answer), Some(&LoginFailure::OtherUser));
+    let (response, _) = broker.plain(&mut session, "bob", "p");
+    assert_eq!(rejected(&response), Some(&LoginFailure::OtherUser));
     assert_eq!(session.principal(), None);
 
     let mut session = Session::new();
@@ -551,8 +554,8 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
         Some(&Principal::user("bob")),
         "until it is decided"
     );
-    let (answer, _) = broker.authenticate(&mut session, b"n,,n=bob,r=abc");
-    assert_eq!(refused(&answer), Some(&LoginFailure::OtherMechanism));
+    let (response, _) = broker.authenticate(&mut session, b"n,,n=bob,r=abc");
+    assert_eq!(rejected(&response), Some(&LoginFailure::OtherMechanism));
 }
 
 /// KAFKA-13848: also where no lifetime is configured.
@@ -562,9 +565,9 @@ fn a_session_expires_with_its_token() {
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", 60);
-    let (answer, _) = broker.authenticate(&mut session, &token);
+    let (response, _) = broker.authenticate(&mut session, &token);
     assert_eq!(
-        (answer.code, answer.session_lifetime_ms),
+        (response.code, response.session_lifetime_ms),
         (ErrorCode::None, 60_000)
     );
     assert_eq!(session.principal(), Some(&Principal::user("alice")));
@@ -574,7 +577,7 @@ fn a_session_expires_with_its_token() {
     );
     broker.steady_ms += 60_000;
     let after = session.admit(broker.now(), ApiKey::Produce.key(), 9);
-    assert_eq!(after, Admission::Close(WhyClosed::Expired));
+    assert_eq!(after, Admission::Close(CloseReason::Expired));
 }
 
 #[test]
@@ -583,12 +586,12 @@ fn an_invalid_token_gets_an_error_challenge_and_then_fails() {
     let mut session = Session::new();
     broker.greet(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", -60);
-    let (answer, _) = broker.authenticate(&mut session, &token);
-    assert_eq!(answer.code, ErrorCode::None);
-    assert_eq!(answer.auth_bytes, br#"{"status":"invalid_token"}"#);
+    let (response, _) = broker.authenticate(&mut session, &token);
+    assert_eq!(response.code, ErrorCode::None);
+    assert_eq!(response.auth_bytes, br#"{"status":"invalid_token"}"#);
     assert_eq!(session.principal(), None);
-    let (answer, _) = broker.authenticate(&mut session, b"\x01");
-    assert!(matches!(refused(&answer), Some(LoginFailure::Token(_))));
+    let (response, _) = broker.authenticate(&mut session, b"\x01");
+    assert!(matches!(rejected(&response), Some(LoginFailure::Token(_))));
 }
 
 #[test]

@@ -23,8 +23,8 @@ pub(super) struct CertificateLoader {
     /// The ports that offer TLS.
     ports: Vec<(TlsPort, TcpIdentity)>,
     /// The expiry of the cluster's CA.
-    authority_end: Option<i64>,
-    refused: Vec<String>,
+    ca_expiry: Option<i64>,
+    rejected: Vec<String>,
     /// The state of the files just before they were last read.
     stamps: Vec<Option<FileStamp>>,
 }
@@ -56,8 +56,8 @@ impl CertificateLoader {
             config: config.clone(),
             identity: Identity::of(config)?,
             ports: Vec::new(),
-            authority_end: authority_end(config),
-            refused: Vec::new(),
+            ca_expiry: ca_expiry(config),
+            rejected: Vec::new(),
             stamps,
         };
         for port in tls_ports(config) {
@@ -80,18 +80,18 @@ impl CertificateLoader {
     }
 
     /// Reads all files again. Returns the names of the certificates that have changed; errors are
-    /// available from [`Self::refused`].
+    /// available from [`Self::rejected`].
     pub(super) fn reload(&mut self) -> Vec<String> {
         self.stamps = stamps(&self.config);
-        self.refused.clear();
+        self.rejected.clear();
         let mut changed = Vec::new();
         let has_own_changed = match self.identity.renew(&self.config) {
             Ok(has_changed) => {
-                self.authority_end = authority_end(&self.config).or(self.authority_end);
+                self.ca_expiry = ca_expiry(&self.config).or(self.ca_expiry);
                 has_changed
             }
             Err(error) => {
-                self.refused.push(error.to_string());
+                self.rejected.push(error.to_string());
                 false
             }
         };
@@ -115,7 +115,7 @@ impl CertificateLoader {
                     self.ports.push((port, identity));
                 }
                 Err(error) => {
-                    self.refused.push(format!("{}: {error}", port.title));
+                    self.rejected.push(format!("{}: {error}", port.title));
                     self.ports.extend(old);
                 }
             }
@@ -128,8 +128,8 @@ impl CertificateLoader {
     }
 
     /// Returns the errors of the last reload.
-    pub(super) fn refused(&self) -> &[String] {
-        &self.refused
+    pub(super) fn rejected(&self) -> &[String] {
+        &self.rejected
     }
 
     /// Returns the configured files. A certificate that the broker generated is not among them.
@@ -150,19 +150,19 @@ impl CertificateLoader {
         };
         let listeners = 0..self.config.kafka_listeners().len();
         let mut ends = vec![("server".to_owned(), self.identity.server().end())];
-        ends.extend(self.authority_end.map(|end| ("authority".to_owned(), end)));
+        ends.extend(self.ca_expiry.map(|end| ("authority".to_owned(), end)));
         for (port, identity) in &self.ports {
-            let ([certificate, authority], end) = (port.labels.clone(), identity.ends());
+            let ([certificate, ca], end) = (port.labels.clone(), identity.ends());
             if port.options.key.is_some() {
                 ends.push((certificate, end.certificate));
             }
-            ends.extend(end.authority.map(|end| (authority, end)));
+            ends.extend(end.authority.map(|end| (ca, end)));
         }
         LoadedCertificates {
             listeners: listeners.map(|index| of_port(Some(index))).collect(),
             http: of_port(None),
             ends,
-            refused: self.refused.clone(),
+            rejected: self.rejected.clone(),
         }
     }
 
@@ -170,7 +170,7 @@ impl CertificateLoader {
     /// After a failure they do not, because a port in the list may have kept its old one.
     fn load_port(&self, port: &TlsPort) -> Result<TcpIdentity, TlsError> {
         let mut loaded = self.ports.iter();
-        match loaded.find(|(other, _)| other.options == port.options && self.refused.is_empty()) {
+        match loaded.find(|(other, _)| other.options == port.options && self.rejected.is_empty()) {
             Some((_, identity)) => Ok(identity.clone()),
             None => TcpIdentity::load(&port.options, self.identity.server()),
         }
@@ -204,14 +204,14 @@ impl TlsPort {
             || config.own_key().is_some();
         let host = advertised_host(config, &listener).filter(|_| expects_tls);
         let label = format!("listener:{}", listener.name);
-        let authority = match is_adaptive {
+        let ca = match is_adaptive {
             true => "client_authority".to_owned(),
             false => format!("{label}:authority"),
         };
         Some(Self {
             listener: Some(index),
             title: format!("listener {}", listener.name),
-            labels: [label, authority],
+            labels: [label, ca],
             options: listener.tls,
             host,
         })
@@ -268,7 +268,7 @@ fn stamps(config: &Config) -> Vec<Option<FileStamp>> {
 }
 
 /// During a CA rotation the file has both CAs, so this is the later expiry.
-fn authority_end(config: &Config) -> Option<i64> {
+fn ca_expiry(config: &Config) -> Option<i64> {
     let ends = certificate_ends(config.tls_ca.0.as_deref()?).ok()?;
     ends.into_iter().max()
 }

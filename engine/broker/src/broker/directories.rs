@@ -34,7 +34,7 @@ pub(super) async fn open_disks(inputs: &ShardInputs) -> Result<Vec<ShardDisk>, S
 
 async fn check_direct_io(directory: &DirectoryState, mode: DiskMode) -> Result<(), StartError> {
     match probe(directory.path()).await {
-        Ok(DirectIo::Refused(source)) if mode == DiskMode::Direct => {
+        Ok(DirectIo::Rejected(source)) if mode == DiskMode::Direct => {
             let data_dir = directory.path().to_owned();
             return Err(StartError::NoDirectIo { data_dir, source });
         }

@@ -9,7 +9,7 @@ use millrace_kafka_server::{ListenerUsage, ProduceMailboxes};
 use millrace_model::{BrokerId, LeaderEpoch, ShardCount, ShardId};
 use millrace_net::task_watch::TaskWatch;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
-use millrace_shard::audit::Trail;
+use millrace_shard::audit::AuditFile;
 use millrace_shard::partition::Journals;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::shard::access::SharedRules;
@@ -37,7 +37,7 @@ pub(super) struct SharedShardInputs {
     pub(super) config: Arc<Config>,
     pub(super) directories: Arc<DirectorySet>,
     /// The audit file.
-    pub(super) trail: Arc<Trail>,
+    pub(super) audit_file: Arc<AuditFile>,
     pub(super) stores: SharedStores,
     pub(super) dev: Option<Arc<Switchboard>>,
     pub(super) task_watches: Vec<Arc<TaskWatch>>,
@@ -107,7 +107,7 @@ impl SharedShardInputs {
                 journals: journals.iter().map(|it| it.of(ShardId(id))).collect(),
                 rules: Arc::clone(&rules),
                 accounts: Arc::clone(&accounts),
-                trail: Arc::clone(&self.trail),
+                audit_file: Arc::clone(&self.audit_file),
                 stores: self.stores.clone(),
                 dev: self.dev.clone(),
                 task_watch: Arc::clone(&self.task_watches[usize::from(id)]),

@@ -33,7 +33,7 @@ use millrace_operations::operations::logins::Logins;
 use millrace_operations::operations::share_sessions::ShareSessionCount;
 use millrace_operations::queues::{self, Queues};
 use millrace_runtime::{across, quiesce, sleep};
-use millrace_shard::audit::Trail;
+use millrace_shard::audit::AuditFile;
 use millrace_shard::clock;
 use millrace_shard::partition::replicas::Throttle;
 use millrace_shard::partition::{DirectoryParts, JournalGroup};
@@ -98,7 +98,7 @@ pub(crate) struct ShardInputs {
     /// The object stores.
     pub(crate) stores: SharedStores,
     /// The audit file.
-    pub(crate) trail: Arc<Trail>,
+    pub(crate) audit_file: Arc<AuditFile>,
     /// Control of the adjustable clock, in `millrace dev`.
     pub(crate) dev: Option<Arc<Switchboard>>,
     /// The slot in which the shard publishes its current task.
@@ -218,7 +218,7 @@ async fn start(
         }
     }
     if shard.id() == ShardId(0) {
-        shard.spawn(bootstrap::make_users(Rc::clone(&shard)));
+        shard.spawn(bootstrap::create_users(Rc::clone(&shard)));
     }
     let endpoint = open_to_clients(&shard, listeners, identity, dev)?;
     Ok((shard, endpoint))
@@ -254,7 +254,7 @@ fn compose(
         directory_set: inputs.directories,
         rules: inputs.rules,
         accounts: inputs.accounts,
-        trail: inputs.trail,
+        audit_file: inputs.audit_file,
         task_watch: inputs.task_watch,
         directories,
         epoch: inputs.epoch,

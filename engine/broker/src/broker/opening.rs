@@ -47,19 +47,19 @@ async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let (name, mut has_logged) = (topic.name.as_str(), false);
     while shard.metadata().cluster().topic_named(name).is_none() {
-        let Err(refusal) = topics::create(&shard, &caller, topic.clone(), Intent::Make).await
+        let Err(rejection) = topics::create(&shard, &caller, topic.clone(), Intent::Make).await
         else {
             return;
         };
-        let lacks_brokers = refusal.code == ErrorCode::InvalidReplicationFactor;
-        match refusal.code {
+        let lacks_brokers = rejection.code == ErrorCode::InvalidReplicationFactor;
+        match rejection.code {
             // Another broker with the same configuration was faster.
             ErrorCode::TopicAlreadyExists => return,
             code if shard.peers().is_some() && (lacks_brokers || code.is_retriable()) => {
                 if !std::mem::replace(&mut has_logged, true) {
                     tracing::info!(
                         topic = name,
-                        reason = refusal.message,
+                        reason = rejection.message,
                         "waiting to create a configured topic"
                     );
                 }
@@ -68,7 +68,7 @@ async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
             _ => {
                 tracing::error!(
                     topic = name,
-                    error = refusal.message,
+                    error = rejection.message,
                     "cannot create a configured topic"
                 );
                 return;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_config::config::Config;
-use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_shard::audit::{AuditFile, ChangeKind, Origin};
 use millrace_shard::clock;
 use millrace_shard::shard::mesh::{Message, round_trip_blocking};
 
@@ -29,7 +29,7 @@ pub(super) struct Renewal {
 struct CertificateReloader {
     loader: CertificateLoader,
     inboxes: Vec<flume::Sender<Message>>,
-    trail: Arc<Trail>,
+    audit_file: Arc<AuditFile>,
     expiries: ExpiryLog,
 }
 
@@ -48,12 +48,12 @@ impl Renewal {
     pub(super) fn start(
         loader: CertificateLoader,
         inboxes: Vec<flume::Sender<Message>>,
-        trail: Arc<Trail>,
+        audit_file: Arc<AuditFile>,
     ) -> io::Result<Self> {
         let reloader = CertificateReloader {
             loader,
             inboxes,
-            trail,
+            audit_file,
             expiries: ExpiryLog::default(),
         };
         let renewal = Self {
@@ -97,19 +97,19 @@ impl Renewal {
 impl CertificateReloader {
     /// Reloads after a change, and also after a failure: a certificate may have become valid since.
     fn check(&mut self) -> Outcome {
-        if self.loader.is_outdated() || !self.loader.refused().is_empty() {
+        if self.loader.is_outdated() || !self.loader.rejected().is_empty() {
             self.reload(Trigger::File);
         }
         let ends = self.loader.for_shards().ends;
         let next = self.expiries.check(ends, clock::timestamp().0 / 1000);
-        match self.loader.refused().is_empty() {
+        match self.loader.rejected().is_empty() {
             true => Outcome::Loaded(next),
             false => Outcome::Failed,
         }
     }
 
     fn reload(&mut self, trigger: Trigger) {
-        let known_errors = self.loader.refused().to_vec();
+        let known_errors = self.loader.rejected().to_vec();
         let changed = self.loader.reload();
         let loaded = self.loader.for_shards();
         for inbox in &self.inboxes {
@@ -131,13 +131,13 @@ impl CertificateReloader {
                 protocol: Some(protocol),
                 ..Origin::default()
             };
-            self.trail.changed(origin, CERTIFICATE_CHANGED, name);
+            self.audit_file.changed(origin, CERTIFICATE_CHANGED, name);
         }
         let is_new = |error: &&String| trigger == Trigger::Signal || !known_errors.contains(error);
-        for error in loaded.refused.iter().filter(is_new) {
+        for error in loaded.rejected.iter().filter(is_new) {
             tracing::error!(%error, "{cause}: the new certificate cannot be used; the old one remains in use");
         }
-        if loaded.refused.is_empty() {
+        if loaded.rejected.is_empty() {
             let changed = (!changed.is_empty()).then(|| changed.join(", "));
             tracing::info!(changed, "{cause}: the certificates were reloaded");
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_config::config::Config;
 use millrace_config::data_dir::DataDir;
 use millrace_model::ShardCount;
-use millrace_shard::audit::{ChangeKind, Origin, Trail};
+use millrace_shard::audit::{AuditFile, ChangeKind, Origin};
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::{Message, round_trip_blocking};
@@ -32,7 +32,7 @@ pub struct RunningBroker {
     pub(super) data_dir: DataDir,
     pub(super) inboxes: Vec<flume::Sender<Message>>,
     pub(super) threads: Threads,
-    pub(super) trail: Arc<Trail>,
+    pub(super) audit_file: Arc<AuditFile>,
     pub(super) _store_threads: Option<millrace_bucket::StoreThreads>,
     pub(super) _watchdog: Option<Watchdog>,
     pub(super) _reader_memory: Option<ReaderMemory>,
@@ -137,7 +137,7 @@ impl RunningBroker {
     /// Opens the audit file named in `config`. Reopens it if it is already open, because it may
     /// have been rotated.
     pub(crate) fn reopen_audit(&self, config: &Config) {
-        if let Err(error) = self.trail.follow(config.audit_file.0.as_deref()) {
+        if let Err(error) = self.audit_file.follow(config.audit_file.0.as_deref()) {
             tracing::error!(%error, "cannot start the audit file thread");
         }
     }
@@ -148,7 +148,7 @@ impl RunningBroker {
             protocol: Some("signal"),
             ..Origin::default()
         };
-        self.trail.changed(origin, change_kind, what);
+        self.audit_file.changed(origin, change_kind, what);
     }
 
     /// Shuts down cleanly: transfers leadership where possible, stops accepting requests, completes
@@ -193,7 +193,7 @@ impl RunningBroker {
         });
         self.stop_shards();
         let failed = std::mem::take(&mut self.threads).join();
-        self.trail.close();
+        self.audit_file.close();
         failed
             .into_iter()
             .next()

@@ -39,7 +39,7 @@ use super::stores::SharedStores;
 pub const PROPOSAL: &str = replicas::PROPOSAL;
 
 /// The fault point before the leader receives the controller's response to ISR changes.
-pub const ANSWER_TO_PROPOSAL: &str = replicas::ANSWER_TO_PROPOSAL;
+pub const RESPONSE_TO_PROPOSAL: &str = replicas::RESPONSE_TO_PROPOSAL;
 
 /// The fault point between the commit of dead letters and the response.
 pub const LETTERS_COMMITTED: &str = millrace_operations::queues::LETTERS_COMMITTED;
@@ -149,7 +149,7 @@ impl SimulatedBroker {
                 false => DirectorySet::in_memory(&config.data_dirs.0),
             }),
             config: Arc::new(config),
-            trail: Arc::default(),
+            audit_file: Arc::default(),
             stores: SharedStores::default(),
             dev: None,
             task_watches: (0..shards.get()).map(|_| Arc::default()).collect(),
@@ -239,7 +239,7 @@ impl SimulatedBroker {
     /// Returns whether all shards have exited after a stop request.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.ends.iter().all(Outcome::is_there)
+        self.ends.iter().all(Outcome::has_result)
     }
 
     /// Spawns a task in the broker's process that checks whether any log rejects writes until a
@@ -249,7 +249,7 @@ impl SimulatedBroker {
         let inboxes = self.inboxes.clone();
         world.start(process, ShardId(0), async move {
             for inbox in &inboxes {
-                let (reply, answer) = mesh::reply();
+                let (reply, response) = mesh::reply();
                 let query = move |shard: &Rc<Shard>| {
                     let problems = shard.problems();
                     if problems.iter().any(|it| it.kind == ProblemKind::Failed) {
@@ -263,7 +263,7 @@ impl SimulatedBroker {
                 };
                 // An exited shard does not reply.
                 let _ = inbox.send_async(Message::Work(Box::new(query))).await;
-                if answer.await == Ok(true) {
+                if response.await == Ok(true) {
                     return true;
                 }
             }
@@ -287,12 +287,12 @@ impl SimulatedBroker {
             let broker_epoch = broker_epoch.await.ok().flatten();
             let mut drained = Vec::new();
             for inbox in &inboxes {
-                let (reply, answer) = mesh::reply();
+                let (reply, response) = mesh::reply();
                 let _ = inbox.send_async(Message::Drain(reply)).await;
-                drained.push(answer);
+                drained.push(response);
             }
-            for answer in drained {
-                let _ = answer.await;
+            for response in drained {
+                let _ = response.await;
             }
             for inbox in &inboxes {
                 let _ = inbox.send_async(Message::Stop).await;

@@ -8,7 +8,7 @@ use std::io;
 /// waits for the end of that thread's slice, which the kernel checks once per tick (every 4 ms at
 /// 250 Hz). A shard typically runs for a few microseconds at a time, and clients are waiting for
 /// it.
-const SHORTEST_NS: u64 = 100_000;
+const MIN_NS: u64 = 100_000;
 
 /// Requests a short slice for the calling thread and for threads that it or the kernel later starts
 /// on its behalf. Kernels before 6.12 ignore the request. Real-time threads are left unchanged.
@@ -20,7 +20,7 @@ pub(super) fn shorten() -> io::Result<()> {
     if attributes.sched_policy != libc::SCHED_OTHER.cast_unsigned() {
         return Ok(());
     }
-    attributes.sched_runtime = SHORTEST_NS;
+    attributes.sched_runtime = MIN_NS;
     // SAFETY: the pointer refers to a `sched_attr` that contains its own size.
     let outcome = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if outcome != 0 {
@@ -52,6 +52,6 @@ mod tests {
         shorten().unwrap();
         // A kernel without custom slices reports 0.
         let granted = attributes().unwrap().sched_runtime;
-        assert!([SHORTEST_NS, 0].contains(&granted), "{granted} ns");
+        assert!([MIN_NS, 0].contains(&granted), "{granted} ns");
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct BoundListener {
 impl Sockets {
     pub(super) fn bind(config: &Config, shards: ShardCount) -> Result<Self, StartError> {
         let group = bind_group(config.quic, shards, &SocketOptions::default())?;
-        if let Steering::Refused(error) = &group.steering {
+        if let Steering::Rejected(error) = &group.steering {
             tracing::warn!(%error, "the kernel does not steer datagrams; shards forward them");
         }
         let mut sockets = Self {

@@ -21,18 +21,18 @@ pub(super) struct Files {
 }
 
 /// The certificate authority of one cluster.
-pub(super) struct Authority {
+pub(super) struct CertificateAuthority {
     cluster: ClusterId,
     file: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA and writes its certificate to `directory`.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(super) fn make(directory: &Path, cluster: ClusterId) -> io::Result<Self> {
+    pub(super) fn create(directory: &Path, cluster: ClusterId) -> io::Result<Self> {
         let mut params = CertificateParams::default();
         let name = format!("Millrace cluster {cluster}");
         params.distinguished_name.push(DnType::CommonName, name);

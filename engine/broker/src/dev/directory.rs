@@ -22,7 +22,7 @@ const IN_MEMORY: &str = "/dev/shm";
 
 /// Minimum free space in `/dev/shm`; with less, the system's temporary directory is used.
 /// Containers default to 64 MiB, which a test can easily fill.
-const LEAST_ROOM: u64 = 256 << 20;
+const MIN_FREE_SPACE: u64 = 256 << 20;
 
 /// Number of names to try. Another process may remove a new directory as stale before it is locked.
 const ATTEMPTS: usize = 16;
@@ -42,26 +42,27 @@ impl Directory {
     ///
     /// # Errors
     /// The directory cannot be created. The error includes the path.
-    pub(super) fn make() -> io::Result<Self> {
-        let places = [PathBuf::from(IN_MEMORY), std::env::temp_dir()];
-        places.iter().for_each(|place| remove_left_over(place));
-        let has_room =
-            |place: &Path| file_system::space(place).is_ok_and(|space| space.usable >= LEAST_ROOM);
-        let [in_memory, temporary] = places;
+    pub(super) fn create() -> io::Result<Self> {
+        let paths = [PathBuf::from(IN_MEMORY), std::env::temp_dir()];
+        paths.iter().for_each(|path| remove_left_over(path));
+        let has_room = |path: &Path| {
+            file_system::space(path).is_ok_and(|space| space.usable >= MIN_FREE_SPACE)
+        };
+        let [in_memory, temporary] = paths;
         if has_room(&in_memory)
-            && let Ok(made) = Self::make_in(&in_memory)
+            && let Ok(created) = Self::create_in(&in_memory)
         {
-            return Ok(made);
+            return Ok(created);
         }
-        Self::make_in(&temporary).map_err(|error| {
+        Self::create_in(&temporary).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", temporary.display()))
         })
     }
 
-    fn make_in(place: &Path) -> io::Result<Self> {
+    fn create_in(location: &Path) -> io::Result<Self> {
         let mut outcome = Err(io::Error::other("all candidate names are in use"));
         for _ in 0..ATTEMPTS {
-            let path = place.join(format!(
+            let path = location.join(format!(
                 "{PREFIX}{}-{:08x}",
                 std::process::id(),
                 fastrand::u32(..)
@@ -109,8 +110,8 @@ fn lock(path: &Path) -> Option<File> {
     ((locked.dev(), locked.ino()) == (named.dev(), named.ino())).then_some(directory)
 }
 
-fn remove_left_over(place: &Path) {
-    let Ok(entries) = fs::read_dir(place) else {
+fn remove_left_over(path: &Path) {
+    let Ok(entries) = fs::read_dir(path) else {
         return;
     };
     // SAFETY: the call takes no arguments and cannot fail.
@@ -134,15 +135,15 @@ mod tests {
 
     #[test]
     fn only_directories_of_dead_processes_are_removed() {
-        let place = tempfile::tempdir().unwrap();
-        let alive = Directory::make_in(place.path()).unwrap();
-        let name = |name: &str| place.path().join(name);
+        let location = tempfile::tempdir().unwrap();
+        let alive = Directory::create_in(location.path()).unwrap();
+        let name = |name: &str| location.path().join(name);
         for path in ["millrace-dev-1-0/1/logs", "millrace-data", "else"] {
             fs::create_dir_all(name(path)).unwrap();
         }
         fs::write(name("millrace-dev-file"), "").unwrap();
         std::os::unix::fs::symlink(name("else"), name("millrace-dev-link")).unwrap();
-        remove_left_over(place.path());
+        remove_left_over(location.path());
         assert!(!name("millrace-dev-1-0").exists());
         for path in [
             "millrace-data",

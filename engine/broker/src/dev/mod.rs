@@ -45,10 +45,10 @@ use directory::Directory;
 const STARTS: u32 = 5;
 
 /// Timeout for the cluster to form.
-const FORMING: Duration = Duration::from_secs(60);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polling interval while waiting for the cluster.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The reason `millrace dev` failed to start.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     if options.clock == DevClock::Manual {
         clock::stop();
     }
-    let directory = Directory::make().map_err(unfit)?;
+    let directory = Directory::create().map_err(unfit)?;
     let brokers = Brokers::start(&layers, &effective, options.nodes, directory.path())?;
     brokers.create(topics)?;
     brokers.announce(effective.config.https().map_or("http", |_| "https"));
@@ -146,9 +146,9 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
 }
 
 fn wait_for_end_of_input() {
-    let (mut input, mut passed_over) = (io::stdin().lock(), [0; 4096]);
+    let (mut input, mut ignored) = (io::stdin().lock(), [0; 4096]);
     loop {
-        match input.read(&mut passed_over) {
+        match input.read(&mut ignored) {
             Ok(1..) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Ok(0) | Err(_) => return,
@@ -188,8 +188,8 @@ impl Brokers {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let place = directory.join(attempt.to_string());
-            match cluster(layers, effective, nodes, &place) {
+            let path = directory.join(attempt.to_string());
+            match cluster(layers, effective, nodes, &path) {
                 Err(DevStartError::Start(StartError::Bind(_))) if attempt < STARTS => {}
                 outcome => return outcome.map(Self).map_err(DevStartError::into_failure),
             }
@@ -202,12 +202,12 @@ impl Brokers {
         let count = self.0.len();
         for broker in &self.0 {
             let formed = move |shard: &Shard| active(shard) == count;
-            let is_formed = broker.on_first_shard(move |shard| comes_true(shard, formed));
+            let is_formed = broker.on_first_shard(move |shard| wait_for_condition(shard, formed));
             if is_formed != Some(true) {
                 return Err(unfit("the brokers did not form a cluster"));
             }
             let secured = |shard: Rc<Shard>| async move {
-                comes_true(Rc::clone(&shard), is_secured).await;
+                wait_for_condition(Rc::clone(&shard), is_secured).await;
                 awaited_security(&shard)
             };
             if let Some(awaited) = broker.on_first_shard(secured).flatten() {
@@ -216,8 +216,9 @@ impl Brokers {
             broker.on_first_shard(opening::open);
         }
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let made = self.0[0].on_first_shard(move |shard| make(shard, topics));
-        made.unwrap_or_else(|| Err("the broker has stopped".to_owned()))
+        let created = self.0[0].on_first_shard(move |shard| create(shard, topics));
+        created
+            .unwrap_or_else(|| Err("the broker has stopped".to_owned()))
             .map_err(misconfigured)?;
         for broker in &self.0[1..] {
             let names = names.clone();
@@ -225,7 +226,7 @@ impl Brokers {
                 let cluster = shard.metadata().cluster();
                 names.iter().all(|name| cluster.topic_named(name).is_some())
             };
-            broker.on_first_shard(move |shard| comes_true(shard, knows));
+            broker.on_first_shard(move |shard| wait_for_condition(shard, knows));
         }
         Ok(())
     }
@@ -296,13 +297,13 @@ fn start(
     settings: Vec<(&str, String)>,
     switchboard: &Arc<Switchboard>,
 ) -> Result<RunningBroker, DevStartError> {
-    let refused =
+    let rejected =
         |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
     let mut layers = layers.clone();
     for (key, value) in settings {
-        layers = layers.flag(key, &value).map_err(refused)?;
+        layers = layers.flag(key, &value).map_err(rejected)?;
     }
-    let config = layers.build().map_err(refused)?.config;
+    let config = layers.build().map_err(rejected)?.config;
     Broker::start_in_dev(config, switchboard).map_err(DevStartError::Start)
 }
 
@@ -310,21 +311,22 @@ fn cluster(
     layers: &Layers,
     effective: &Effective,
     nodes: u32,
-    place: &Path,
+    location: &Path,
 ) -> Result<Vec<RunningBroker>, DevStartError> {
     let config = &effective.config;
     let ports = settings::free_ports(config.quic, nodes).map_err(DevStartError::Files)?;
     let voters = (1..).zip(&ports);
     let voters: Vec<String> = voters.map(|(id, at)| format!("{id}@{at}")).collect();
-    std::fs::create_dir_all(place).map_err(DevStartError::Files)?;
+    std::fs::create_dir_all(location).map_err(DevStartError::Files)?;
     let id = random_cluster_id().map_err(DevStartError::Files)?;
-    let authority = certificates::Authority::make(place, id).map_err(DevStartError::Files)?;
+    let ca =
+        certificates::CertificateAuthority::create(location, id).map_err(DevStartError::Files)?;
     let switchboard = Arc::default();
     let mut brokers = Vec::new();
     for (node, quic) in (1..).zip(&ports) {
-        let home = place.join(format!("broker-{node}"));
+        let home = location.join(format!("broker-{node}"));
         std::fs::create_dir(&home).map_err(DevStartError::Files)?;
-        let files = authority.issue(&home, BrokerId(node));
+        let files = ca.issue(&home, BrokerId(node));
         let files = files.map_err(DevStartError::Files)?;
         // An explicitly configured port applies only to the first broker.
         let listener = |chosen: Listener| match chosen.0 {
@@ -369,32 +371,32 @@ fn active(shard: &Shard) -> usize {
 }
 
 /// Waits until a condition holds on a shard. Returns `false` on timeout.
-async fn comes_true(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) -> bool {
+async fn wait_for_condition(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) -> bool {
     let comes = async {
         shard.joined().wait().await;
         while !is_so(&shard) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         true
     };
     let too_long = async {
-        sleep(FORMING).await;
+        sleep(FORMATION_TIMEOUT).await;
         false
     };
     or(comes, too_long).await
 }
 
-async fn make(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
+async fn create(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     for topic in topics {
         let name = topic.name.clone();
-        while let Err(refusal) =
+        while let Err(rejection) =
             of_topics::create(&shard, &caller, topic.clone(), Intent::Make).await
         {
-            if !refusal.code.is_retriable() {
-                return Err(format!("topic {name}: {}", refusal.message));
+            if !rejection.code.is_retriable() {
+                return Err(format!("topic {name}: {}", rejection.message));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())

@@ -18,8 +18,8 @@ pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
         None => (named, None),
         Some((name, count)) => {
             let count: Option<u32> = count.parse().ok().filter(|count| *count > 0);
-            let refused = || format!("`{named}` has an invalid number of partitions; {FORM}");
-            (name, Some(count.ok_or_else(refused)?))
+            let rejected = || format!("`{named}` has an invalid number of partitions; {FORM}");
+            (name, Some(count.ok_or_else(rejected)?))
         }
     };
     let setting = |word: &str| {

@@ -364,12 +364,12 @@ mod tests {
         deal_out(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
     }
 
-    fn deal_out(class: Class, most: usize, sizes: std::ops::RangeInclusive<usize>) {
+    fn deal_out(class: Class, max: usize, sizes: std::ops::RangeInclusive<usize>) {
         std::thread::spawn(move || {
             let mut random = fastrand::Rng::with_seed(3);
             let mut live: Vec<(*mut u8, Layout, u8)> = Vec::new();
-            for step in 0..most as u32 * 13 {
-                if live.len() < most && random.u8(..3) > 0 {
+            for step in 0..max as u32 * 13 {
+                if live.len() < max && random.u8(..3) > 0 {
                     let layout = layout(random.usize(sizes.clone()));
                     // SAFETY: the layout is not empty.
                     let buffer = unsafe { DeviceMemory.alloc(layout) };

@@ -70,12 +70,12 @@ impl ReaderMemory {
             tail: config.shard_tail_bytes,
             cache: config.shard_cache_bytes,
         };
-        let most = match config.reader_memory_bytes {
+        let max = match config.reader_memory_bytes {
             MemorySize::Auto | MemorySize::AutoFrom(_) => u64::MAX,
             MemorySize::Bytes(bytes) => bytes.0,
         };
         let may_grow = own.tail.is_auto() || own.cache.is_auto();
-        if most < STEP || !may_grow {
+        if max < STEP || !may_grow {
             return Ok(None);
         }
         let (sender, events) = flume::unbounded();
@@ -84,11 +84,11 @@ impl ReaderMemory {
             let _ = inbox.send(listen(shard, sender.clone()));
         }
         let inboxes = inboxes.to_vec();
-        let shares = Shares::new(inboxes.len(), most);
+        let shares = Shares::new(inboxes.len(), max);
         let kernel = Kernel::this();
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
         // The thread is not joined: it exits promptly and borrows nothing from the broker.
-        thread.spawn(move || share_out(shares, &kernel, own, &events, &inboxes))?;
+        thread.spawn(move || distribute(shares, &kernel, own, &events, &inboxes))?;
         Ok(Some(Self(sender)))
     }
 }
@@ -117,7 +117,7 @@ fn listen(shard: usize, sender: flume::Sender<Event>) -> Message {
     }))
 }
 
-fn share_out(
+fn distribute(
     mut shares: Shares,
     kernel: &Kernel,
     own: BaseCacheSizes,
@@ -147,9 +147,9 @@ fn share_out(
             tracing::debug!(?order, "memory for readers");
             // This blocks while the shard's inbox is full, when the shard could not apply a change
             // anyway. If the shard has exited, the broker stops.
-            let _ = inboxes[order.shard].send(carry_out(order, chunks, own));
+            let _ = inboxes[order.shard].send(execute(order, chunks, own));
         };
-        for order in shares.look(Instant::now(), kernel.room(), kernel.waited()) {
+        for order in shares.handle_sample(Instant::now(), kernel.room(), kernel.waited()) {
             notify(order, Vec::new());
         }
         if let Some(shard) = shares.next(Instant::now()) {
@@ -173,15 +173,15 @@ fn ready(bytes: u64) -> Vec<ReadyChunk> {
 }
 
 /// Returns the message that applies an order on a shard.
-fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Message {
+fn execute(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Message {
     Message::Work(Box::new(move |shard: &Rc<Shard>| {
         device_memory::stock(chunks);
         shard.metrics().set(Gauge::ReaderMemory, order.bytes);
         let limits = own.with(order.bytes);
-        let Some((bytes, why)) = order.returned else {
+        let Some((bytes, reason)) = order.returned else {
             return shard.storage().set_reader_memory(limits);
         };
-        shard.metrics().add(counter(why), bytes);
+        shard.metrics().add(counter(reason), bytes);
         device_memory::clear_stock();
         // When all extra memory is returned, briefly drop the limits further so that idle logs
         // release their pages too.
@@ -192,7 +192,7 @@ fn carry_out(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Mess
         shard.spawn(async move {
             let mut time_slice = TimeSlice::default();
             while trimming.storage().trim() {
-                time_slice.go_on().await;
+                time_slice.proceed().await;
             }
             if is_over {
                 trimming.storage().set_reader_memory(limits);
@@ -234,8 +234,8 @@ impl BaseCacheSizes {
     }
 }
 
-const fn counter(why: ReturnReason) -> Counter {
-    match why {
+const fn counter(reason: ReturnReason) -> Counter {
+    match reason {
         ReturnReason::Scarce(Limiter::Machine) => Counter::ReaderMemoryForMachine,
         ReturnReason::Scarce(Limiter::Group) => Counter::ReaderMemoryForGroup,
         ReturnReason::Pressure => Counter::ReaderMemoryForPressure,

@@ -20,22 +20,22 @@ use millrace_config::checks::kernel::{AvailableMemory, Limiter};
 pub(super) const STEP: u64 = 16 << 20;
 
 /// The minimum memory that is always left free.
-const LEAST_FREE: u64 = 256 << 20;
+const MIN_FREE: u64 = 256 << 20;
 
 /// Polling interval while shards hold extra memory. It is well below the second within which memory
 /// should be returned.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The shortest polling interval, used when a fast program could allocate all free memory between
 /// two polls.
-const SHORTEST_LOOK: Duration = Duration::from_millis(10);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The assumed maximum allocation rate of other programs, in bytes per millisecond.
 const FASTEST: u64 = 16 << 20;
 
 /// If free memory is falling fast enough to run out within this time, all extra memory is returned
 /// at once.
-const SOON: Duration = Duration::from_millis(250);
+const EXHAUSTION_HORIZON: Duration = Duration::from_millis(250);
 
 /// The share of a core that faulting in new memory may use, as a divisor.
 const PART_OF_CORE: u32 = 10;
@@ -83,11 +83,11 @@ pub(super) struct Order {
 #[derive(Debug)]
 pub(super) struct Shares {
     /// The configured limit for all shards together.
-    most: u64,
+    max: u64,
     shards: Vec<Share>,
     /// The current limit for all shards together.
     allowed: u64,
-    looked: Option<(Instant, Duration)>,
+    last_poll: Option<(Instant, Duration)>,
     /// The free memory at the last poll.
     free: u64,
     /// An earlier sample of the memory that would be free without the shards' extra memory.
@@ -107,12 +107,12 @@ struct Share {
 }
 
 impl Shares {
-    pub(super) fn new(shards: usize, most: u64) -> Self {
+    pub(super) fn new(shards: usize, max: u64) -> Self {
         Self {
-            most,
+            max,
             shards: vec![Share::default(); shards],
             allowed: 0,
-            looked: None,
+            last_poll: None,
             free: 0,
             before: None,
             lacked: None,
@@ -133,13 +133,13 @@ impl Shares {
 
     /// Processes a poll of the kernel's available memory and cumulative stall time, and returns the
     /// resulting orders.
-    pub(super) fn look(
+    pub(super) fn handle_sample(
         &mut self,
         now: Instant,
         room: Option<AvailableMemory>,
         waited: Duration,
     ) -> Vec<Order> {
-        if let Some((then, before)) = self.looked.replace((now, waited)) {
+        if let Some((then, before)) = self.last_poll.replace((now, waited)) {
             let passed = now.saturating_duration_since(then);
             let is_scarce = room.is_some_and(|room| room.free < room.total / SCARCE_PART);
             if is_scarce && waited.saturating_sub(before) > passed / WAITING_PART {
@@ -155,7 +155,7 @@ impl Shares {
         let usual = room.map_or(0, |room| allowed(held, &room, false));
         self.free = room.map_or(0, |room| room.free);
         let vanishes = self.vanishes(now, held);
-        let (allowed, why) = match room {
+        let (allowed, reason) = match room {
             _ if is_idle => (0, ReturnReason::Idle),
             Some(room) if vanishes => (0, ReturnReason::Scarce(room.limiter)),
             Some(room) if is_pressed && held <= usual => {
@@ -164,9 +164,9 @@ impl Shares {
             Some(room) => (usual, ReturnReason::Scarce(room.limiter)),
             None => (0, ReturnReason::Scarce(Limiter::Machine)),
         };
-        self.allowed = allowed.min(self.most);
+        self.allowed = allowed.min(self.max);
         let mut orders = match held > self.allowed {
-            true => self.shrink(now, held, why),
+            true => self.shrink(now, held, reason),
             false => Vec::new(),
         };
         orders.extend(self.resend_expired(now));
@@ -201,35 +201,36 @@ impl Shares {
 
     /// Returns the time until the next poll, or `None` to wait only for reports from shards.
     pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
-        let soon = Duration::from_millis(self.free / FASTEST).clamp(SHORTEST_LOOK, LOOK);
-        let looked = self.looked.filter(|_| self.held() > 0);
-        let look = looked.map(|(at, _)| at + soon);
+        let soon =
+            Duration::from_millis(self.free / FASTEST).clamp(MIN_POLL_INTERVAL, POLL_INTERVAL);
+        let inspected = self.last_poll.filter(|_| self.held() > 0);
+        let check = inspected.map(|(at, _)| at + soon);
         let lacks = self.shards.iter().filter_map(|share| share.lacks_since);
         let grow = self
             .shards
             .iter()
             .any(|share| share.wants(now))
-            .then_some(now + LOOK);
+            .then_some(now + POLL_INTERVAL);
         let until = lacks
             .map(|since| since + SHORTAGE_VALIDITY)
-            .chain(look)
+            .chain(check)
             .chain(grow)
             .min()?;
         Some(until.saturating_duration_since(now))
     }
 
     /// Returns whether other processes are allocating fast enough to exhaust free memory within
-    /// [`SOON`].
+    /// [`EXHAUSTION_HORIZON`].
     fn vanishes(&mut self, now: Instant, held: u64) -> bool {
         let all = held.saturating_add(self.free);
         let (then, before) = *self.before.get_or_insert((now, all));
         let passed = now.saturating_duration_since(then);
-        if passed < SHORTEST_LOOK {
+        if passed < MIN_POLL_INTERVAL {
             return false;
         }
         self.before = Some((now, all));
         let taken = u128::from(before.saturating_sub(all));
-        taken * SOON.as_micros() > u128::from(self.free) * passed.as_micros()
+        taken * EXHAUSTION_HORIZON.as_micros() > u128::from(self.free) * passed.as_micros()
     }
 
     fn held(&self) -> u64 {
@@ -237,7 +238,7 @@ impl Shares {
     }
 
     /// Shrinks all shards proportionally to fit the current limit.
-    fn shrink(&mut self, now: Instant, held: u64, why: ReturnReason) -> Vec<Order> {
+    fn shrink(&mut self, now: Instant, held: u64, reason: ReturnReason) -> Vec<Order> {
         self.grow_from = Some(now + CAUTION);
         let left = |bytes: u64| {
             let part = u128::from(bytes) * u128::from(self.allowed) / u128::from(held);
@@ -252,7 +253,7 @@ impl Shares {
             Order {
                 shard,
                 bytes: share.bytes,
-                returned: Some((before - share.bytes, why)),
+                returned: Some((before - share.bytes, reason)),
             }
         });
         orders.collect()
@@ -290,7 +291,7 @@ fn allowed(held: u64, room: &AvailableMemory, is_pressed: bool) -> u64 {
         true => all / 4,
         false => all / 2,
     };
-    part.min(all.saturating_sub(LEAST_FREE))
+    part.min(all.saturating_sub(MIN_FREE))
 }
 
 #[cfg(test)]
@@ -309,12 +310,12 @@ mod tests {
     }
 
     /// Returns two shards that have grown as far as possible on a host with `free` bytes available.
-    fn grown(now: Instant, free: u64, most: u64) -> Shares {
-        let mut shares = Shares::new(2, most);
+    fn grown(now: Instant, free: u64, max: u64) -> Shares {
+        let mut shares = Shares::new(2, max);
         loop {
             (0..2).for_each(|shard| shares.lacks(now, shard, 1));
             assert_eq!(
-                shares.look(now, room(free - shares.held()), Duration::ZERO),
+                shares.handle_sample(now, room(free - shares.held()), Duration::ZERO),
                 []
             );
             let Some(shard) = shares.next(now) else {
@@ -335,11 +336,7 @@ mod tests {
             GIB - STEP,
             "a size was said"
         );
-        assert_eq!(
-            grown(now, LEAST_FREE, u64::MAX).held(),
-            0,
-            "that stays free"
-        );
+        assert_eq!(grown(now, MIN_FREE, u64::MAX).held(), 0, "that stays free");
     }
 
     #[test]
@@ -349,18 +346,18 @@ mod tests {
         let held = shares.held();
         // Another process has allocated 3 GiB in ten seconds.
         let now = now + 10 * SECOND;
-        let orders = shares.look(now, room(5 * GIB - held), Duration::ZERO);
+        let orders = shares.handle_sample(now, room(5 * GIB - held), Duration::ZERO);
         let returned: u64 = orders
             .iter()
             .filter_map(|order| order.returned)
-            .map(|(bytes, why)| {
-                assert_eq!(why, ReturnReason::Scarce(Limiter::Machine));
+            .map(|(bytes, reason)| {
+                assert_eq!(reason, ReturnReason::Scarce(Limiter::Machine));
                 bytes
             })
             .sum();
         assert_eq!((orders.len(), returned), (2, held - shares.held()));
         assert!(shares.held() <= 5 * GIB / 2 && shares.held() > 5 * GIB / 2 - 3 * STEP);
-        shares.look(now + LOOK, None, Duration::ZERO);
+        shares.handle_sample(now + POLL_INTERVAL, None, Duration::ZERO);
         assert_eq!(
             shares.held(),
             0,
@@ -378,7 +375,7 @@ mod tests {
             // 4 GiB per second.
             let taken = (at - now).as_millis() as u64 * (4 << 20);
             free = (4 * GIB - shares.held()).saturating_sub(taken);
-            shares.look(at, room(free), Duration::ZERO);
+            shares.handle_sample(at, room(free), Duration::ZERO);
         }
         assert!(free > GIB / 2, "{free} bytes were left when all went back");
     }
@@ -388,7 +385,7 @@ mod tests {
         let now = Instant::now();
         let mut shares = grown(now, 6 * GIB, u64::MAX);
         let (held, later) = (shares.held(), now + SECOND);
-        let orders = shares.look(later, room(6 * GIB - held), SECOND / 5);
+        let orders = shares.handle_sample(later, room(6 * GIB - held), SECOND / 5);
         assert!(matches!(
             orders[0].returned,
             Some((_, ReturnReason::Pressure))
@@ -397,7 +394,7 @@ mod tests {
         shares.lacks(later, 0, 2);
         assert_eq!(shares.next(later), None);
         let after = later + 2 * CAUTION;
-        shares.look(after, room(6 * GIB - shares.held()), SECOND / 5);
+        shares.handle_sample(after, room(6 * GIB - shares.held()), SECOND / 5);
         shares.lacks(after, 0, 2);
         assert_eq!(shares.next(after), Some(0));
     }
@@ -407,7 +404,7 @@ mod tests {
         let now = Instant::now();
         let mut shares = grown(now, 12 * GIB, u64::MAX);
         let room = room(12 * GIB - shares.held());
-        assert_eq!(shares.look(now + SECOND, room, SECOND), []);
+        assert_eq!(shares.handle_sample(now + SECOND, room, SECOND), []);
     }
 
     #[test]
@@ -415,13 +412,13 @@ mod tests {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
         shares.lacks(now, 0, 0);
-        shares.look(now, room(8 * GIB), Duration::ZERO);
+        shares.handle_sample(now, room(8 * GIB), Duration::ZERO);
         assert_eq!(
             (shares.next(now), shares.pause(now)),
             (None, Some(SHORTAGE_VALIDITY))
         );
         // The shard is prompted again. Without new writes it reports nothing, and no timer remains.
-        let orders = shares.look(now + SHORTAGE_VALIDITY, room(8 * GIB), Duration::ZERO);
+        let orders = shares.handle_sample(now + SHORTAGE_VALIDITY, room(8 * GIB), Duration::ZERO);
         assert_eq!(orders.len(), 1);
         assert_eq!(shares.pause(now + SHORTAGE_VALIDITY), None);
         shares.lacks(now + SHORTAGE_VALIDITY, 0, 1);
@@ -439,7 +436,7 @@ mod tests {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
         shares.lacks(now, 0, 1);
-        shares.look(now, room(8 * GIB), Duration::ZERO);
+        shares.handle_sample(now, room(8 * GIB), Duration::ZERO);
         shares.grow(now, 0, Duration::from_millis(10));
         shares.lacks(now, 0, 1);
         assert_eq!(shares.next(now + Duration::from_millis(89)), None);
@@ -453,7 +450,7 @@ mod tests {
         let held = shares.held();
         assert!(
             shares
-                .look(
+                .handle_sample(
                     now + SHORTAGE_VALIDITY,
                     room(8 * GIB - held),
                     Duration::ZERO
@@ -461,7 +458,7 @@ mod tests {
                 .iter()
                 .all(|order| order.returned.is_none())
         );
-        let orders = shares.look(now + IDLE, room(8 * GIB - held), Duration::ZERO);
+        let orders = shares.handle_sample(now + IDLE, room(8 * GIB - held), Duration::ZERO);
         assert!(orders.iter().all(|order| order.bytes == 0));
         assert!(matches!(orders[1].returned, Some((_, ReturnReason::Idle))));
         assert_eq!(shares.pause(now + IDLE), None);

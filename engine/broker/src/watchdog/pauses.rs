@@ -53,7 +53,7 @@ struct HostTimes {
 
 /// What happened outside a shard around the time of its pause.
 #[derive(Clone, Copy, Default)]
-struct Surroundings {
+struct PauseContext {
     throttled: Duration,
     stolen: Duration,
     was_watchdog_late: bool,
@@ -137,7 +137,7 @@ impl PauseMonitor {
         }
     }
 
-    fn surroundings(&self, pause: &Pause, host: &HostTimes) -> Surroundings {
+    fn surroundings(&self, pause: &Pause, host: &HostTimes) -> PauseContext {
         let baseline = self
             .baselines
             .iter()
@@ -146,7 +146,7 @@ impl PauseMonitor {
             .expect("there is always a reading");
         let stolen = host.stolen.iter().zip(&baseline.stolen);
         let overlaps = |it: &Range<Instant>| it.start < pause.span.end && pause.span.start < it.end;
-        Surroundings {
+        PauseContext {
             throttled: host.throttled.saturating_sub(baseline.throttled),
             stolen: stolen
                 .map(|(now, then)| now.saturating_sub(*then))
@@ -195,7 +195,7 @@ impl ShardState {
 }
 
 /// Returns the cause that accounts for most of a pause.
-fn attribute(pause: &Pause, around: Surroundings) -> PauseCause {
+fn attribute(pause: &Pause, around: PauseContext) -> PauseCause {
     let half = pause.duration() / 2;
     let was_runnable = pause.running + pause.waiting >= half;
     if was_runnable && pause.running > pause.waiting {
@@ -237,7 +237,7 @@ mod tests {
                 running,
                 waiting,
             };
-            let around = Surroundings {
+            let around = PauseContext {
                 throttled,
                 stolen,
                 was_watchdog_late,

@@ -114,13 +114,13 @@ async fn a_jaas_user_logs_in_until_a_reload_removes_it() {
     let stays = connect_as(&rig, "stays").await;
     let leaves = connect_as(&rig, "leaves").await;
     assert_eq!(create_topic(&leaves, "t").await, ErrorCode::None);
-    let refused = ErrorCode::SaslAuthenticationFailed;
+    let rejected = ErrorCode::SaslAuthenticationFailed;
     for (user, password) in [("stays", "guessed"), ("nobody", "guessed")] {
         let options = ConnectOptions {
             credentials: Some(Credentials::new(user, password)),
             ..rig.options()
         };
-        assert_eq!(code(Client::connect(options).await), refused, "{user}");
+        assert_eq!(code(Client::connect(options).await), rejected, "{user}");
     }
     let options = ConsumerOptions::new("t").from(OffsetSpec::Earliest);
     let mut consumer = leaves.consumer(options).await.unwrap();
@@ -130,9 +130,9 @@ async fn a_jaas_user_logs_in_until_a_reload_removes_it() {
     config.named_listeners[0].plain_users.remove("leaves");
     rig.broker().reconfigure(&config);
     produce(&sender, ["secret".to_owned()]).await;
-    assert_eq!(code(consumer.next().await), refused);
+    assert_eq!(code(consumer.next().await), rejected);
     let again = Client::connect(options_of(&rig, "leaves")).await;
-    assert_eq!(code(again), refused);
+    assert_eq!(code(again), rejected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -200,15 +200,15 @@ async fn the_bootstrap_user_file_must_be_usable_until_a_user_exists() {
     assert_eq!(create_topic(&admin, "t").await, ErrorCode::None);
     rig.shut_down();
     std::fs::write(&file, "hunter2").unwrap();
-    rig.start_again();
+    rig.restart();
     connect_as(&rig, "admin").await;
     rig.shut_down();
     let empty = tempfile::tempdir().unwrap();
     config.data_dir = empty.path().join("data");
     for file in [file.path().to_owned(), empty.path().join("missing")] {
         config.bootstrap_user.0 = Some(file);
-        let refused = millrace_engine::Broker::start(config.clone()).unwrap_err();
-        let message = refused.to_string();
+        let rejected = millrace_engine::Broker::start(config.clone()).unwrap_err();
+        let message = rejected.to_string();
         assert!(message.starts_with("bootstrap.user.file="), "{message}");
         assert!(!message.contains("hunter2"), "{message}");
     }

@@ -9,9 +9,9 @@ use crate::rig::Rig;
 /// The documentation of the audit file.
 const PAGE: &str = include_str!("../../../../docs/security.md");
 
-fn has(lines: &[Value], wanted: &Value) -> bool {
-    let wanted = wanted.as_object().unwrap();
-    let is_it = |line: &Value| wanted.iter().all(|(name, value)| line[name] == *value);
+fn has(lines: &[Value], expected: &Value) -> bool {
+    let expected = expected.as_object().unwrap();
+    let is_it = |line: &Value| expected.iter().all(|(name, value)| line[name] == *value);
     lines.iter().any(is_it)
 }
 
@@ -46,7 +46,7 @@ async fn the_file_records_logins_denials_and_changes() {
     let text = std::fs::read_to_string(&file).unwrap();
     let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
     let lines: Vec<Value> = lines.collect();
-    for wanted in [
+    for expected in [
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "topic", "name": "t"}),
         json!({"event": "change", "principal": "User:ANONYMOUS", "operation": "Create", "resource": "rule"}),
         json!({"event": "change", "principal": "User:admin", "operation": "Alter", "resource": "user", "name": "alice"}),
@@ -58,7 +58,7 @@ async fn the_file_records_logins_denials_and_changes() {
             "rule": "no rule for the resource allows it",
         }),
     ] {
-        assert!(has(&lines, &wanted), "{wanted} is missing in\n{text}");
+        assert!(has(&lines, &expected), "{expected} is missing in\n{text}");
     }
     for line in &lines {
         for (field, _) in line.as_object().unwrap() {

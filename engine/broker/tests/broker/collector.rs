@@ -38,7 +38,7 @@ impl Export {
     }
 
     /// Sends a status, which further header lines may follow.
-    fn answer(mut self, status: &str) {
+    fn respond(mut self, status: &str) {
         let response =
             format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
         self.stream.write_all(response.as_bytes()).unwrap();
@@ -68,12 +68,12 @@ fn headers_are_reread_and_reach_only_the_configured_server() {
         first.head
     );
     std::fs::write(&file, "x-api-key=two").unwrap();
-    first.answer("401 Unauthorized");
+    first.respond("401 Unauthorized");
     let second = Export::next(&collector);
     assert!(second.head.contains("x-api-key: two\r\n") && !second.head.contains("Bearer"));
 
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
-    second.answer(&format!(
+    second.respond(&format!(
         "307 Moved\r\nlocation: http://{}/",
         other.local_addr().unwrap()
     ));
@@ -92,7 +92,7 @@ async fn traces_are_sent_although_metrics_are_rejected() {
     let traces = loop {
         match Export::next(&collector) {
             export if export.head.starts_with("POST /v1/traces ") => break export,
-            export => export.answer("404 Not Found"),
+            export => export.respond("404 Not Found"),
         }
     };
     let attributes = traces.body["resourceSpans"][0]["resource"]["attributes"].as_array();

@@ -17,13 +17,13 @@ use crate::rig::{Rig, producer};
 const CHANGE: &str = "content-type: application/json\r\nx-millrace: 1\r\n";
 
 /// An HTTP response.
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn json(&self) -> Value {
         let text = String::from_utf8_lossy(&self.body);
         serde_json::from_str(&text).unwrap_or_else(|_| panic!("no JSON: {text}"))
@@ -36,7 +36,7 @@ impl Answer {
 }
 
 /// Sends a request to the broker. A `Host` in `headers` overrides the default.
-fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
+fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> HttpResponse {
     let mut stream = TcpStream::connect(rig.broker().http().unwrap()).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(60)))
@@ -56,7 +56,7 @@ fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
     let end = bytes.windows(4).position(|four| four == b"\r\n\r\n");
     let end = end.expect("an answer has a head");
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
-    Answer {
+    HttpResponse {
         status: head[9..12].parse().unwrap(),
         head,
         body: bytes[end + 4..].to_vec(),
@@ -64,12 +64,12 @@ fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> Answer {
 }
 
 fn get(rig: &Rig, path: &str) -> Value {
-    let answer = call(rig, &format!("GET /api/v1/{path}"), "", "");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.json());
-    answer.json()
+    let response = call(rig, &format!("GET /api/v1/{path}"), "", "");
+    assert_eq!(response.status, 200, "{path}: {}", response.json());
+    response.json()
 }
 
-fn change(rig: &Rig, line: &str, body: &Value) -> Answer {
+fn change(rig: &Rig, line: &str, body: &Value) -> HttpResponse {
     let (method, path) = line.split_once(' ').unwrap();
     let line = format!("{method} /api/v1/{path}");
     call(rig, &line, CHANGE, &body.to_string())
@@ -318,14 +318,14 @@ async fn records_are_read_in_both_directions() {
             .starts_with("attachment")
     );
     for gone in ["0/999", "7/0", "x/0"] {
-        let answer = call(
+        let response = call(
             &rig,
             &format!("GET /api/v1/topics/orders/records/{gone}"),
             "",
             "",
         );
-        assert!([400, 404].contains(&answer.status), "{gone}");
-        assert!(answer.json()["error"]["message"].is_string());
+        assert!([400, 404].contains(&response.status), "{gone}");
+        assert!(response.json()["error"]["message"].is_string());
     }
 }
 
@@ -369,8 +369,11 @@ async fn each_topic_change_returns_its_command() {
     let command = "millctl topic create t --partitions 2 --config retention.ms=1000";
     assert_eq!(plan, json!({"done": false, "command": command}));
     assert_eq!(get(&rig, "topics")["total"], 0);
-    let made = change(&rig, "POST topics", &wanted);
-    assert_eq!((made.status, &made.json()["done"]), (200, &json!(true)));
+    let created = change(&rig, "POST topics", &wanted);
+    assert_eq!(
+        (created.status, &created.json()["done"]),
+        (200, &json!(true))
+    );
     let again = change(&rig, "POST topics", &wanted);
     let error = &again.json()["error"];
     assert_eq!(
@@ -453,9 +456,9 @@ async fn a_group_is_described_and_its_offsets_are_reset() {
     assert_eq!(group["sentence"], "It keeps up.");
     assert_eq!(group["offsets"].as_array().unwrap().len(), 2);
     let to = json!({"topic": "orders", "to": "earliest"});
-    let refused = change(&rig, "POST group/reset?id=billing", &to);
+    let rejected = change(&rig, "POST group/reset?id=billing", &to);
     assert_eq!(
-        (refused.status, &refused.json()["error"]["code"]),
+        (rejected.status, &rejected.json()["error"]["code"]),
         (409, &json!("NON_EMPTY_GROUP"))
     );
     consumer.close().await.unwrap();
@@ -492,14 +495,14 @@ async fn a_group_is_described_and_its_offsets_are_reset() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_reports_its_hits_and_its_completion() {
     let rig = filled().await;
-    let answer = call(
+    let response = call(
         &rig,
         "GET /api/v1/topics/orders/search?q=value.id%3C2",
         "",
         "",
     );
-    assert_eq!(answer.header("content-type"), Some("text/event-stream"));
-    let text = String::from_utf8(answer.body).unwrap();
+    assert_eq!(response.header("content-type"), Some("text/event-stream"));
+    let text = String::from_utf8(response.body).unwrap();
     assert_eq!(text.matches("event: hit\n").count(), 2, "{text}");
     let end = text.split("event: end\ndata: ").nth(1).unwrap();
     let end: Value = serde_json::from_str(end.lines().next().unwrap()).unwrap();
@@ -567,8 +570,8 @@ fn cross_origin_requests_are_rejected() {
         ("GET /api/v1/else", "", 404),
         ("POST /metrics", CHANGE, 405),
     ] {
-        let answer = call(&rig, line, headers, &topic);
-        assert_eq!(answer.status, status, "{line} {headers}");
+        let response = call(&rig, line, headers, &topic);
+        assert_eq!(response.status, status, "{line} {headers}");
     }
     let foreign = format!("{CHANGE}origin: http://evil.example.com\r\n");
     assert_eq!(
@@ -581,9 +584,9 @@ fn cross_origin_requests_are_rejected() {
         403
     );
     let long = "x".repeat((64 << 10) + 1);
-    let answer = call(&rig, "POST /api/v1/topics", CHANGE, &long);
+    let response = call(&rig, "POST /api/v1/topics", CHANGE, &long);
     assert_eq!(
-        (answer.status, &answer.json()["error"]["again"]),
+        (response.status, &response.json()["error"]["again"]),
         (413, &json!(false))
     );
     assert_eq!(call(&rig, "POST /api/v1/topics", CHANGE, "{").status, 400);
@@ -676,8 +679,8 @@ async fn the_console_requires_login_on_a_secured_cluster() {
         } else {
             ""
         };
-        let answer = call(&rig, line, &alice, body);
-        assert_eq!(answer.status, status, "{line}");
+        let response = call(&rig, line, &alice, body);
+        assert_eq!(response.status, status, "{line}");
     }
     assert_eq!(
         call(&rig, "GET /api/v1/topics", &alice, "").json()["total"],

@@ -33,7 +33,7 @@ async fn corruption_loses_only_the_affected_batch() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[1_000] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    rig.start_again();
+    rig.restart();
 
     let client = rig.client().await;
     let second = producer(&client, "t").await;

@@ -41,7 +41,7 @@ async fn a_topic_deleted_under_load_is_gone_and_its_name_is_free() {
             from: OffsetSpec::Earliest,
         };
         let mut stream = raw.open(millrace_wire::StreamKind::Consume, &open).await;
-        assert_eq!(stream.refusal().await, ErrorCode::UnknownTopicId);
+        assert_eq!(stream.rejection().await, ErrorCode::UnknownTopicId);
     }
     client.create_topic("t", Some(1), &[]).await.unwrap();
     assert!(consume_all(&client, "t").await.is_empty());
@@ -90,7 +90,7 @@ async fn deleted_records_are_out_of_range() {
         from: OffsetSpec::At(Offset(39)),
     };
     let mut stream = raw.open(millrace_wire::StreamKind::Consume, &open).await;
-    assert_eq!(stream.refusal().await, ErrorCode::OffsetOutOfRange);
+    assert_eq!(stream.rejection().await, ErrorCode::OffsetOutOfRange);
     assert_eq!(client.delete_records(log, None).await.unwrap(), Offset(100));
     assert!(consume_all(&client, "t").await.is_empty());
     let options = ConsumerOptions::new("t").from(OffsetSpec::Latest);

@@ -21,9 +21,9 @@ fn get_as(rig: &Rig, path: &str, accept: &str) -> String {
         "GET {path} HTTP/1.1\r\nhost: broker\r\naccept: {accept}\r\nconnection: close\r\n\r\n"
     )
     .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,7 +143,7 @@ async fn a_damaged_partition_is_reported_and_the_broker_stays_ready() {
     let mut bytes = std::fs::read(&segment).unwrap();
     bytes[1_000] ^= 1;
     std::fs::write(&segment, bytes).unwrap();
-    rig.start_again();
+    rig.restart();
     let client = rig.client().await;
     // The log is opened on first use.
     let options = ConsumerOptions::new("orders").from(OffsetSpec::Earliest);

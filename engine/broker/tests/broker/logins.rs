@@ -62,8 +62,8 @@ async fn allow(admin: &Client, rules: Vec<AccessRule>) {
     admin.exchange_access_rules(vec![all], rules).await.unwrap();
 }
 
-pub(crate) fn code<T>(answered: Result<T, ClientError>) -> ErrorCode {
-    match answered {
+pub(crate) fn code<T>(responded: Result<T, ClientError>) -> ErrorCode {
+    match responded {
         Ok(_) => ErrorCode::None,
         Err(error) => error.code(),
     }
@@ -102,11 +102,11 @@ async fn a_login_grants_exactly_the_permissions_of_its_user() {
     );
     allow(&admin, vec![rule(READ, "t")]).await;
     assert_eq!(consume_all(&alice, "t").await.len(), 1);
-    let refused = async {
+    let rejected = async {
         let producer = alice.producer(ProducerOptions::new("t")).await?;
         producer.send(ProducerRecord::new("y")).await?.await
     };
-    assert_eq!(code(refused.await), ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(code(rejected.await), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(
         code(alice.create_user("eve", stored("eve"), true).await),
         ErrorCode::ClusterAuthorizationFailed
@@ -154,8 +154,8 @@ async fn revocation_ends_streams_and_user_deletion_closes_connections() {
     produce(&sender, ["still".to_owned()]).await;
     consumer.next().await.unwrap();
     allow(&admin, vec![rule(READ, "t")]).await;
-    let refused = async { sender.send(ProducerRecord::new("y")).await?.await };
-    assert_eq!(code(refused.await), ErrorCode::TopicAuthorizationFailed);
+    let rejected = async { sender.send(ProducerRecord::new("y")).await?.await };
+    assert_eq!(code(rejected.await), ErrorCode::TopicAuthorizationFailed);
     produce(&producer(&admin, "t").await, ["for her".to_owned()]).await;
     consumer.next().await.unwrap();
     allow(&admin, Vec::new()).await;
@@ -190,9 +190,9 @@ pub(crate) fn get(rig: &Rig, path: &str, user: Option<(&str, &str)>) -> String {
         "GET {path} HTTP/1.1\r\nhost: localhost\r\n{authorization}connection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,8 +205,8 @@ async fn with_required_logins_the_first_user_comes_from_a_file() {
         config.bootstrap_user.0 = Some(file);
     });
     let anonymous = rig.client().await;
-    let refused = code(anonymous.create_topic("t", Some(1), &[]).await);
-    assert_eq!(refused, ErrorCode::TopicAuthorizationFailed);
+    let rejected = code(anonymous.create_topic("t", Some(1), &[]).await);
+    assert_eq!(rejected, ErrorCode::TopicAuthorizationFailed);
     let admin = connect_as(&rig, "admin").await;
     admin.create_topic("t", Some(1), &[]).await.unwrap();
     admin
@@ -218,12 +218,12 @@ async fn with_required_logins_the_first_user_comes_from_a_file() {
         assert!(get(&rig, page, None).starts_with("HTTP/1.1 200"), "{page}");
     }
     for page in ["/metrics", "/hist", "/history", "/slow", "/connections"] {
-        let answer = get(&rig, page, None);
-        assert!(answer.starts_with("HTTP/1.1 401"), "{page}: {answer}");
-        assert!(answer.contains("www-authenticate: Basic "), "{answer}");
+        let response = get(&rig, page, None);
+        assert!(response.starts_with("HTTP/1.1 401"), "{page}: {response}");
+        assert!(response.contains("www-authenticate: Basic "), "{response}");
         for _ in 0..2 {
-            let answer = get(&rig, page, Some(("admin", &secret)));
-            assert!(answer.starts_with("HTTP/1.1 200"), "{page}: {answer}");
+            let response = get(&rig, page, Some(("admin", &secret)));
+            assert!(response.starts_with("HTTP/1.1 200"), "{page}: {response}");
         }
     }
     let wrong = get(&rig, "/metrics", Some(("admin", "guessed")));
@@ -235,7 +235,7 @@ async fn with_required_logins_the_first_user_comes_from_a_file() {
     rig.shut_down();
     let reset = rig.data_dir().join(RESET_FILE);
     std::fs::write(&reset, format!("carol:{}", password_of("carol"))).unwrap();
-    rig.start_again();
+    rig.restart();
     while reset.exists() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }

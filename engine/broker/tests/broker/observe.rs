@@ -12,9 +12,9 @@ use crate::rig::{Rig, consume_all, produce, producer};
 
 /// Returns the body of a response that must succeed.
 fn body(rig: &Rig, path: &str) -> String {
-    let answer = get(rig, path);
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap();
+    let response = get(rig, path);
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
     body.to_owned()
 }
 
@@ -174,8 +174,8 @@ async fn watched_topics_are_limited() {
     for n in 0..8 {
         document(&rig, &format!("&topic=t{n}"));
     }
-    let answer = get(&rig, "/hist?topic=t8");
-    assert!(answer.starts_with("HTTP/1.1 429"), "{answer}");
+    let response = get(&rig, "/hist?topic=t8");
+    assert!(response.starts_with("HTTP/1.1 429"), "{response}");
     document(&rig, "&topic=t0");
 }
 
@@ -206,7 +206,7 @@ async fn the_slowest_batches_are_kept_with_their_stages() {
 async fn an_unavailable_report_is_explained() {
     let rig = Rig::start();
     let client = rig.client().await;
-    for (path, status, why) in [
+    for (path, status, reason) in [
         ("/hist?stge=ack", 400, "`stge` is not one of format"),
         ("/hist?stage=sleep", 400, "receive, queue"),
         ("/hist?window=2m", 400, "start, 1m, 5m, 10m"),
@@ -219,14 +219,14 @@ async fn an_unavailable_report_is_explained() {
         ("/connections?limit=x", 400, "limit must be a number"),
         ("/troubles?shard=0", 400, "`shard` is not one of format"),
     ] {
-        let answer = get(&rig, path);
+        let response = get(&rig, path);
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status}")),
-            "{path}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status}")),
+            "{path}: {response}"
         );
-        assert!(answer.contains(why), "{path}: {answer}");
+        assert!(response.contains(reason), "{path}: {response}");
         let error = client.observe(path).await.unwrap_err().to_string();
-        assert!(error.contains(why), "{path}: {error}");
+        assert!(error.contains(reason), "{path}: {error}");
     }
     assert!(client.observe("/else").await.is_err());
     let well = "/troubles?format=message&topic=t&partition=0";
@@ -251,8 +251,8 @@ fn hello(rig: &Rig, client_id: &str) -> TcpStream {
     stream.write_all(&frame).unwrap();
     let mut len = [0; 4];
     stream.read_exact(&mut len).unwrap();
-    let mut answer = vec![0; u32::from_be_bytes(len) as usize];
-    stream.read_exact(&mut answer).unwrap();
+    let mut response = vec![0; u32::from_be_bytes(len) as usize];
+    stream.read_exact(&mut response).unwrap();
     stream
 }
 

@@ -24,7 +24,7 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::quorum::Index;
 use millrace_runtime::{Class, Kind, Start, Task, sleep, spawn};
-use millrace_testkit::certificates::Authority;
+use millrace_testkit::certificates::CertificateAuthority;
 use millrace_wire::{
     MessageReader, PeerName, QuorumOpen, QuorumReader, Request, Response, StreamKind, WireError,
     encode, reset_code,
@@ -37,7 +37,7 @@ const TWO: BrokerId = BrokerId(2);
 const FIRST: ShardId = ShardId(0);
 
 /// A request that the peer rejects.
-const REFUSED: &[u8] = b"refuse this";
+const REJECTED: &[u8] = b"refuse this";
 
 fn name(broker: BrokerId) -> PeerName {
     PeerName {
@@ -46,8 +46,8 @@ fn name(broker: BrokerId) -> PeerName {
     }
 }
 
-fn identity(authority: &Authority, broker: BrokerId) -> PeerIdentity {
-    let files = authority.broker(name(broker));
+fn identity(ca: &CertificateAuthority, broker: BrokerId) -> PeerIdentity {
+    let files = ca.broker(name(broker));
     let paths = PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
@@ -74,7 +74,7 @@ where
 type Accepted = (ShardId, Option<PeerName>);
 
 /// The shards of a stub broker that records what it receives.
-struct Called {
+struct StubBroker {
     addr: SocketAddr,
     endpoints: Vec<ShardEndpoint>,
     /// The tasks that own the endpoints. They stop on drop.
@@ -83,7 +83,7 @@ struct Called {
     messages: flume::Receiver<(BrokerId, Bytes)>,
 }
 
-impl Called {
+impl StubBroker {
     fn start(identity: &PeerIdentity, shards: u8, port: u16) -> Self {
         let shards = ShardCount::new(shards).unwrap();
         let bind = (Ipv4Addr::LOCALHOST, port).into();
@@ -168,7 +168,7 @@ async fn serve_stream(
             let Request::Peer(request) = message(&mut reader, &mut recv).await? else {
                 panic!("another request");
             };
-            let response = match request == REFUSED {
+            let response = match request == REJECTED {
                 true => Response::Error(WireError {
                     code: ErrorCode::NotController as i16,
                     message: "broker 3 leads".into(),
@@ -186,7 +186,7 @@ async fn serve_stream(
             let mut reader = QuorumReader::new(reader.into_rest());
             loop {
                 while let Some(message) = reader.next_message().unwrap() {
-                    if message == REFUSED {
+                    if message == REJECTED {
                         let code = reset_code(ErrorCode::ClusterAuthorizationFailed);
                         return recv.stop(VarInt::from_u32(code)).ok();
                     }
@@ -219,8 +219,8 @@ fn voter(broker: BrokerId, addr: SocketAddr) -> Voter {
     }
 }
 
-fn peers(authority: &Authority, voters: &[Voter]) -> Peers {
-    Peers::new(identity(authority, ONE), voters, Duration::ZERO)
+fn peers(ca: &CertificateAuthority, voters: &[Voter]) -> Peers {
+    Peers::new(identity(ca, ONE), voters, Duration::ZERO)
 }
 
 /// Builds an image in which a broker has this address and shard count.
@@ -252,9 +252,9 @@ fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
 #[test]
 fn concurrent_callers_share_one_connection() {
     run(|| async {
-        let authority = Authority::new("ours");
-        let called = Called::start(&identity(&authority, TWO), 1, 0);
-        let peers = peers(&authority, &[voter(TWO, called.addr)]);
+        let ca = CertificateAuthority::new("ours");
+        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(TWO, called.addr)]);
         let (first, second) = zip(peers.connection(TWO, FIRST), peers.connection(TWO, FIRST)).await;
         assert_eq!(first.unwrap().stable_id(), second.unwrap().stable_id());
         let third = peers.connection(TWO, FIRST).await.unwrap();
@@ -266,9 +266,9 @@ fn concurrent_callers_share_one_connection() {
 #[test]
 fn a_cancelled_caller_passes_the_attempt_to_the_next() {
     run(|| async {
-        let authority = Authority::new("ours");
-        let called = Called::start(&identity(&authority, TWO), 1, 0);
-        let peers = peers(&authority, &[voter(TWO, called.addr)]);
+        let ca = CertificateAuthority::new("ours");
+        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(TWO, called.addr)]);
         let given_up = async {
             or(
                 async { drop(peers.connection(TWO, FIRST).await) },
@@ -291,9 +291,9 @@ fn a_cancelled_caller_passes_the_attempt_to_the_next() {
 #[test]
 fn a_connection_reaches_the_requested_shard() {
     run(|| async {
-        let authority = Authority::new("ours");
-        let called = Called::start(&identity(&authority, TWO), 3, 0);
-        let peers = peers(&authority, &[voter(TWO, called.addr)]);
+        let ca = CertificateAuthority::new("ours");
+        let called = StubBroker::start(&identity(&ca, TWO), 3, 0);
+        let peers = peers(&ca, &[voter(TWO, called.addr)]);
         let held = peers.connection(TWO, FIRST).await.unwrap();
         let unknown = peers.connection(TWO, ShardId(2)).await;
         assert!(matches!(unknown, Err(PeerError::NoSuchShard { .. })));
@@ -314,15 +314,15 @@ fn a_connection_reaches_the_requested_shard() {
 #[test]
 fn an_outdated_shard_count_does_not_misroute_connections() {
     run(|| async {
-        let authority = Authority::new("ours");
+        let ca = CertificateAuthority::new("ours");
         for (before, now) in [(1, 2), (1, 7), (2, 3), (4, 8), (5, 3), (8, 5), (2, 1)] {
-            let called = Called::start(&identity(&authority, TWO), now, 0);
-            let peers = peers(&authority, &[]);
+            let called = StubBroker::start(&identity(&ca, TWO), now, 0);
+            let peers = peers(&ca, &[]);
             peers.learn(&image(TWO, called.addr, before));
             for shard in 0..now {
                 if shard == before {
                     peers.learn(&image(TWO, called.addr, now));
-                    peers.meet(&[PeerAddress {
+                    peers.add_addresses(&[PeerAddress {
                         broker: TWO,
                         host: called.addr.ip().to_string(),
                         port: called.addr.port(),
@@ -341,10 +341,9 @@ fn an_outdated_shard_count_does_not_misroute_connections() {
 #[test]
 fn messages_arrive_in_order_and_requests_get_responses() {
     run(|| async {
-        let authority = Authority::new("ours");
-        let called = Called::start(&identity(&authority, TWO), 2, 0);
-        let controllers =
-            ControllerPeers::new(peers(&authority, &[voter(TWO, called.addr)]), |_, _| {});
+        let ca = CertificateAuthority::new("ours");
+        let called = StubBroker::start(&identity(&ca, TWO), 2, 0);
+        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, called.addr)]), |_, _| {});
         for message in ["one", "two", "three"] {
             controllers.send(TWO, Bytes::from_static(message.as_bytes()));
         }
@@ -357,17 +356,17 @@ fn messages_arrive_in_order_and_requests_get_responses() {
             );
         }
         assert_eq!(called.message().await.1, long);
-        let answer = controllers
+        let response = controllers
             .call(TWO, Bytes::from_static(b"abc"))
             .await
             .unwrap();
-        assert_eq!(answer, "cba");
-        let refusal = controllers
-            .call(TWO, Bytes::from_static(REFUSED))
+        assert_eq!(response, "cba");
+        let rejection = controllers
+            .call(TWO, Bytes::from_static(REJECTED))
             .await
             .unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::NotController);
-        assert_eq!(refusal.message, "broker 3 leads");
+        assert_eq!(rejection.code, ErrorCode::NotController);
+        assert_eq!(rejection.message, "broker 3 leads");
         assert_eq!(called.accepted(1).await, [(FIRST, Some(name(ONE)))]);
     });
 }
@@ -375,11 +374,10 @@ fn messages_arrive_in_order_and_requests_get_responses() {
 #[test]
 fn a_stream_that_was_rejected_is_opened_again() {
     run(|| async {
-        let authority = Authority::new("ours");
-        let called = Called::start(&identity(&authority, TWO), 1, 0);
-        let controllers =
-            ControllerPeers::new(peers(&authority, &[voter(TWO, called.addr)]), |_, _| {});
-        controllers.send(TWO, Bytes::from_static(REFUSED));
+        let ca = CertificateAuthority::new("ours");
+        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, called.addr)]), |_, _| {});
+        controllers.send(TWO, Bytes::from_static(REJECTED));
         let again = async {
             loop {
                 controllers.send(TWO, Bytes::from_static(b"again"));
@@ -406,7 +404,7 @@ impl RunningBroker {
         let (end, ends) = flume::bounded::<()>(1);
         let thread = std::thread::spawn(move || {
             run(move || async move {
-                let called = Called::start(&identity, 1, port);
+                let called = StubBroker::start(&identity, 1, port);
                 started
                     .send((called.addr, called.messages.clone()))
                     .unwrap();
@@ -431,27 +429,27 @@ impl RunningBroker {
 
 #[test]
 fn a_restarted_broker_is_reconnected() {
-    let authority = Authority::new("ours");
-    let two = identity(&authority, TWO);
+    let ca = CertificateAuthority::new("ours");
+    let two = identity(&ca, TWO);
     let running = RunningBroker::begin(&two, 0);
     let addr = running.addr;
     run(move || async move {
-        let peers = peers(&authority, &[voter(TWO, addr)]);
+        let peers = peers(&ca, &[voter(TWO, addr)]);
         let controllers = ControllerPeers::new(peers.clone(), |_, _| {});
         controllers.send(TWO, Bytes::from_static(b"before"));
         assert_eq!(running.messages.recv_async().await.unwrap().1, "before");
         let connection = peers.connection(TWO, FIRST).await.unwrap();
         running.end();
         connection.closed().await;
-        let refusal = controllers
+        let rejection = controllers
             .call(TWO, Bytes::from_static(b"x"))
             .await
             .unwrap_err();
         assert_eq!(
-            refusal.code,
+            rejection.code,
             ErrorCode::BrokerNotAvailable,
             "{}",
-            refusal.message
+            rejection.message
         );
         let running = RunningBroker::begin(&two, addr.port());
         let again = async {
@@ -478,14 +476,14 @@ fn a_restarted_broker_is_reconnected() {
 
 #[test]
 fn an_unresponsive_peer_is_disconnected() {
-    let authority = Authority::new("ours");
-    let two = identity(&authority, TWO);
+    let ca = CertificateAuthority::new("ours");
+    let two = identity(&ca, TWO);
     let (addr_sender, addr) = flume::bounded(1);
     let (freeze, frozen) = flume::bounded::<()>(1);
     let (thaw, thawed) = flume::bounded::<()>(1);
     let silent = std::thread::spawn(move || {
         run(move || async move {
-            let called = Called::start(&two, 1, 0);
+            let called = StubBroker::start(&two, 1, 0);
             addr_sender.send(called.addr).unwrap();
             frozen.recv_async().await.unwrap();
             // Nothing runs on this executor meanwhile, as if the process were stopped.
@@ -493,7 +491,7 @@ fn an_unresponsive_peer_is_disconnected() {
         });
     });
     run(move || async move {
-        let peers = peers(&authority, &[voter(TWO, addr.recv().unwrap())]);
+        let peers = peers(&ca, &[voter(TWO, addr.recv().unwrap())]);
         let connection = peers.connection(TWO, FIRST).await.unwrap();
         freeze.send(()).unwrap();
         assert_eq!(connection.closed().await, ConnectionError::TimedOut);
@@ -511,10 +509,10 @@ fn an_unresponsive_peer_is_disconnected() {
 #[test]
 fn a_peer_with_the_wrong_identity_is_rejected() {
     run(|| async {
-        let authority = Authority::new("ours");
+        let ca = CertificateAuthority::new("ours");
         let three = BrokerId(3);
-        let called = Called::start(&identity(&authority, TWO), 1, 0);
-        let peers = peers(&authority, &[voter(three, called.addr)]);
+        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(three, called.addr)]);
         let error = peers.connection(three, FIRST).await.unwrap_err();
         let fault = match error {
             PeerError::Certificate { fault, .. } => fault,

@@ -15,7 +15,7 @@ use millrace_wire::{
     StreamKind, encode, put_quorum_message, reset_code,
 };
 
-use crate::certificates::{Authority, Files};
+use crate::certificates::{CertificateAuthority, Files};
 use crate::raw::Raw;
 use crate::rig::Rig;
 
@@ -43,13 +43,13 @@ fn make_member(config: &mut Config, files: &Files) {
     config.tls_ca = OptionalPath(Some(files.authority.clone()));
 }
 
-fn member(authority: &Authority) -> Rig {
-    let files = authority.broker(name(ONE, CLUSTER));
+fn member(ca: &CertificateAuthority) -> Rig {
+    let files = ca.broker(name(ONE, CLUSTER));
     Rig::start_with(|config| make_member(config, &files))
 }
 
-async fn peer(rig: &Rig, authority: &Authority, peer: PeerName) -> Raw {
-    let files = authority.broker(peer);
+async fn peer(rig: &Rig, ca: &CertificateAuthority, peer: PeerName) -> Raw {
+    let files = ca.broker(peer);
     let files = PeerFiles {
         certificate: &files.certificate,
         key: &files.key,
@@ -77,8 +77,8 @@ fn replica_open(broker: BrokerId, cluster: ClusterId) -> ReplicaOpen {
     }
 }
 
-async fn refusal<M: Message>(raw: &Raw, kind: StreamKind, open: &M) -> ErrorCode {
-    raw.open(kind, open).await.refusal().await
+async fn rejection<M: Message>(raw: &Raw, kind: StreamKind, open: &M) -> ErrorCode {
+    raw.open(kind, open).await.rejection().await
 }
 
 async fn request(raw: &Raw, request: &Request) -> ErrorCode {
@@ -122,8 +122,8 @@ async fn call(raw: &Raw, request: &InterBrokerRequest) -> Response {
 }
 
 /// Connects as broker 2, and waits until broker 1 has joined its cluster.
-async fn peer_of_joined(rig: &Rig, authority: &Authority) -> Raw {
-    let raw = peer(rig, authority, name(TWO, CLUSTER)).await;
+async fn peer_of_joined(rig: &Rig, ca: &CertificateAuthority) -> Raw {
+    let raw = peer(rig, ca, name(TWO, CLUSTER)).await;
     let metadata = Request::Metadata { topics: None };
     let joined = async {
         while request(&raw, &metadata).await != ErrorCode::None {
@@ -138,21 +138,21 @@ async fn peer_of_joined(rig: &Rig, authority: &Authority) -> Raw {
 
 /// Asserts that a caller that is not an authenticated peer cannot use inter-broker streams.
 async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
-    const REFUSED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
+    const REJECTED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let open = quorum_open(broker, cluster);
-    assert_eq!(refusal(raw, StreamKind::Quorum, &open).await, REFUSED);
+    assert_eq!(rejection(raw, StreamKind::Quorum, &open).await, REJECTED);
     let open = replica_open(broker, cluster);
-    assert_eq!(refusal(raw, StreamKind::Replicate, &open).await, REFUSED);
+    assert_eq!(rejection(raw, StreamKind::Replicate, &open).await, REJECTED);
     let route = ReplicaRoute { shard: ShardId(1) };
     assert_eq!(
-        refusal(raw, StreamKind::ReplicaRoute, &route).await,
-        REFUSED
+        rejection(raw, StreamKind::ReplicaRoute, &route).await,
+        REJECTED
     );
-    assert_eq!(request(raw, &Request::Peer(vec![1])).await, REFUSED);
+    assert_eq!(request(raw, &Request::Peer(vec![1])).await, REJECTED);
     for (current, legacy) in inter_broker_requests() {
         assert_eq!(
-            refusal(raw, StreamKind::InterBroker, &current).await,
-            REFUSED
+            rejection(raw, StreamKind::InterBroker, &current).await,
+            REJECTED
         );
         assert_ne!(request(raw, &legacy).await, ErrorCode::None, "{legacy:?}");
     }
@@ -172,35 +172,35 @@ async fn a_standalone_broker_has_no_peers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unauthenticated_peer_is_not_treated_as_a_broker() {
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
     let without = Raw::connect(rig.addr(), 0, 2).await;
     assert_is_no_peer(&without, TWO, CLUSTER).await;
-    let other_cluster = peer(&rig, &authority, name(TWO, OTHER_CLUSTER)).await;
+    let other_cluster = peer(&rig, &ca, name(TWO, OTHER_CLUSTER)).await;
     assert_is_no_peer(&other_cluster, TWO, CLUSTER).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_with_a_false_identity_is_rejected() {
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
-    let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
+    let two = peer(&rig, &ca, name(TWO, CLUSTER)).await;
     let stolen = quorum_open(THREE, CLUSTER);
-    let code = refusal(&two, StreamKind::Quorum, &stolen).await;
+    let code = rejection(&two, StreamKind::Quorum, &stolen).await;
     assert_eq!(code, ErrorCode::ClusterAuthorizationFailed);
     let elsewhere = quorum_open(TWO, OTHER_CLUSTER);
-    let code = refusal(&two, StreamKind::Quorum, &elsewhere).await;
+    let code = rejection(&two, StreamKind::Quorum, &elsewhere).await;
     assert_eq!(code, ErrorCode::InconsistentClusterId);
     let stolen = replica_open(THREE, CLUSTER);
-    let code = refusal(&two, StreamKind::Replicate, &stolen).await;
+    let code = rejection(&two, StreamKind::Replicate, &stolen).await;
     assert_eq!(code, ErrorCode::ClusterAuthorizationFailed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_peer_messages_do_no_harm() {
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
-    let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
+    let two = peer(&rig, &ca, name(TWO, CLUSTER)).await;
     // Send invalid messages, and then one whose declared length is too large.
     let open = encode(StreamKind::Quorum, &quorum_open(TWO, CLUSTER)).unwrap();
     let mut bytes = BytesMut::from(&open[..]);
@@ -218,7 +218,7 @@ async fn invalid_peer_messages_do_no_harm() {
     let route = ReplicaRoute {
         shard: ShardId(200),
     };
-    let code = refusal(&two, StreamKind::ReplicaRoute, &route).await;
+    let code = rejection(&two, StreamKind::ReplicaRoute, &route).await;
     assert_eq!(code, ErrorCode::InvalidRequest);
     for nonsense in [vec![], vec![1], vec![0xff; 300]] {
         assert_ne!(
@@ -231,9 +231,9 @@ async fn invalid_peer_messages_do_no_harm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
-    let two = peer_of_joined(&rig, &authority).await;
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
+    let two = peer_of_joined(&rig, &ca).await;
     for (current, legacy) in inter_broker_requests() {
         let response = call(&two, &current).await;
         assert!(
@@ -246,7 +246,7 @@ async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
     // Broker 3 is unknown, so forwarding fails.
     let (mut current, _) = both_forms(InterBrokerApi::ShareGroup, r#"["g","ListPartitions"]"#);
     current.forward_to = Some(THREE);
-    let code = refusal(&two, StreamKind::InterBroker, &current).await;
+    let code = rejection(&two, StreamKind::InterBroker, &current).await;
     assert_eq!(code, ErrorCode::BrokerNotAvailable);
     let relayed = r#"["g",{"Relay":[3,"ListPartitions"]}]"#;
     let (_, legacy) = both_forms(InterBrokerApi::ShareGroup, relayed);
@@ -256,15 +256,15 @@ async fn both_forms_of_an_inter_broker_request_have_the_same_response() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malformed_inter_broker_request_is_rejected() {
     const INVALID: ErrorCode = ErrorCode::InvalidRequest;
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
-    let two = peer_of_joined(&rig, &authority).await;
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
+    let two = peer_of_joined(&rig, &ca).await;
     for (valid, _) in inter_broker_requests() {
         let truncated = &valid.body[..valid.body.len() - 1];
         for body in ["", truncated, r#"["g","Unknown"]"#] {
             let (current, legacy) = both_forms(valid.api, body);
             assert_eq!(
-                refusal(&two, StreamKind::InterBroker, &current).await,
+                rejection(&two, StreamKind::InterBroker, &current).await,
                 INVALID
             );
             // The old form of `StoreId` has no body.
@@ -275,7 +275,7 @@ async fn a_malformed_inter_broker_request_is_rejected() {
     }
     let other_message = ReplicaRoute { shard: ShardId(0) };
     assert_eq!(
-        refusal(&two, StreamKind::InterBroker, &other_message).await,
+        rejection(&two, StreamKind::InterBroker, &other_message).await,
         INVALID
     );
 }
@@ -283,9 +283,9 @@ async fn a_malformed_inter_broker_request_is_rejected() {
 /// One of the two shards has the connection, and the other gets a forwarded stream.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_routed_replica_stream_is_authorized_and_read_to_its_end() {
-    let authority = Authority::new("ours");
-    let rig = member(&authority);
-    let two = peer(&rig, &authority, name(TWO, CLUSTER)).await;
+    let ca = CertificateAuthority::new("ours");
+    let rig = member(&ca);
+    let two = peer(&rig, &ca, name(TWO, CLUSTER)).await;
     let ignored = FollowerRecord {
         log: LogId {
             topic: TopicId([7; 16]),
@@ -310,7 +310,7 @@ async fn a_routed_replica_stream_is_authorized_and_read_to_its_end() {
             stream.send.write_all(&open).await.unwrap();
             stream
         };
-        let code = open_as(THREE).await.refusal().await;
+        let code = open_as(THREE).await.rejection().await;
         assert_eq!(code, ErrorCode::ClusterAuthorizationFailed);
 
         let mut stream = open_as(TWO).await;

@@ -174,7 +174,7 @@ async fn an_interrupted_redrive_repeats_no_record() {
             ["0", "1", "2", "0", "1", "2"]
         );
         rig.shut_down();
-        rig.start_again();
+        rig.restart();
     }
     assert_eq!(
         rig.client()

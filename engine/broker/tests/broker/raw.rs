@@ -104,7 +104,7 @@ impl Stream {
     }
 
     /// Returns the error of a rejected stream.
-    pub(crate) async fn refusal(&mut self) -> ErrorCode {
+    pub(crate) async fn rejection(&mut self) -> ErrorCode {
         match self.message::<Response>().await {
             Ok((StreamKind::Control, Response::Error(error))) => ErrorCode::from_i16(error.code),
             Ok(other) => panic!("not refused but answered: {other:?}"),

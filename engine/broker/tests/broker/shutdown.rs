@@ -21,7 +21,7 @@ async fn records_survive_restarts() {
         produce(&producer(&client, "t").await, numbers(0..1_000)).await;
     }
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let client = rig.client().await;
     assert_eq!(texts(&consume_all(&client, "t").await), numbers(0..1_000));
     produce(&producer(&client, "t").await, numbers(1_000..1_010)).await;
@@ -55,7 +55,7 @@ async fn a_shutdown_under_load_keeps_every_acknowledged_record() {
     load.abort();
     drop(client);
     ledger.extend(acknowledged.try_iter());
-    rig.start_again();
+    rig.restart();
     let client = rig.client().await;
     let stored = texts(&consume_all(&client, "t").await);
     for number in &ledger {
@@ -111,10 +111,10 @@ async fn damaged_metadata_fails_startup_and_releases_resources() {
     let mut damaged = whole.clone();
     damaged[200] ^= 1;
     std::fs::write(&path, damaged).unwrap();
-    let refused = tokio::task::block_in_place(|| rig.start_refused());
-    assert!(matches!(refused, StartError::Metadata(_)), "{refused}");
+    let rejected = tokio::task::block_in_place(|| rig.start_rejected());
+    assert!(matches!(rejected, StartError::Metadata(_)), "{rejected}");
     std::fs::write(&path, whole).unwrap();
-    tokio::task::block_in_place(|| rig.start_again());
+    tokio::task::block_in_place(|| rig.restart());
     assert_eq!(
         rig.client()
             .await

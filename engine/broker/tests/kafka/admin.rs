@@ -80,7 +80,7 @@ fn topic_creation_errors_match_kafka_also_in_a_dry_run() {
         }],
         ..topic("configured")
     };
-    let refused = [
+    let rejected = [
         (topic("a_b.c"), ErrorCode::InvalidTopicException),
         (topic("a.b_c"), ErrorCode::TopicAlreadyExists),
         (topic("bad name!"), ErrorCode::InvalidTopicException),
@@ -108,7 +108,7 @@ fn topic_creation_errors_match_kafka_also_in_a_dry_run() {
             ErrorCode::InvalidReplicationFactor,
         ),
     ];
-    for (topic, code) in refused {
+    for (topic, code) in rejected {
         assert_eq!(
             create(&mut kafka, std::slice::from_ref(&topic)),
             [code],

@@ -15,7 +15,7 @@ use millrace_security::Principal;
 use millrace_security::sasl::Mechanism;
 
 use crate::client::{FETCH, Kafka, batch, fetch_request, fetched, records};
-use crate::logins::{connect, connect_as, deletion_of, give_password, password_of, take_password};
+use crate::logins::{connect, connect_as, deletion_of, password_of, set_password, take_password};
 use crate::rig::Rig;
 
 pub(crate) fn listener(name: &str, protocol: ListenerProtocol) -> KafkaListener {
@@ -57,13 +57,16 @@ fn is_served(kafka: &mut Kafka) -> bool {
     kafka.receive_frame().is_ok()
 }
 
-fn shake_hands(kafka: &mut Kafka, version: i16, mechanism: &str) -> (ErrorCode, Vec<String>) {
+fn handshake(kafka: &mut Kafka, version: i16, mechanism: &str) -> (ErrorCode, Vec<String>) {
     let mechanism = mechanism.to_owned();
-    let Response::SaslHandshake(answer) = kafka.call(version, SaslHandshakeRequest { mechanism })
+    let Response::SaslHandshake(response) = kafka.call(version, SaslHandshakeRequest { mechanism })
     else {
         panic!("another response");
     };
-    (ErrorCode::from_i16(answer.error_code), answer.mechanisms)
+    (
+        ErrorCode::from_i16(response.error_code),
+        response.mechanisms,
+    )
 }
 
 /// Creates an ACL for reading the topic `t`.
@@ -108,11 +111,11 @@ fn each_listener_has_its_own_logins() {
         ];
     });
     let mut inside = connect_to(&rig, "INSIDE");
-    assert_eq!(give_password(&mut inside, "alice"), ErrorCode::None);
-    let refused = shake_hands(&mut inside, 1, "PLAIN");
-    assert_eq!(refused, (ErrorCode::IllegalSaslState, Vec::new()));
+    assert_eq!(set_password(&mut inside, "alice"), ErrorCode::None);
+    let rejected = handshake(&mut inside, 1, "PLAIN");
+    assert_eq!(rejected, (ErrorCode::IllegalSaslState, Vec::new()));
     assert_eq!(inside.topic("t").error_code, 0);
-    let offered = shake_hands(&mut connect_to(&rig, "APPS"), 1, "SCRAM-SHA-256");
+    let offered = handshake(&mut connect_to(&rig, "APPS"), 1, "SCRAM-SHA-256");
     let only_plain = vec!["PLAIN".to_owned()];
     assert_eq!(offered, (ErrorCode::UnsupportedSaslMechanism, only_plain));
     for (name, own) in [("APPS", "app"), ("TOOLS", "tool"), ("STORED", "alice")] {
@@ -141,14 +144,14 @@ fn the_session_lifetime_is_that_of_the_listener() {
     });
     for (name, lifetime_ms) in [("LIMITED", 90_000), ("UNLIMITED", 0)] {
         let mut kafka = connect_to(&rig, name);
-        shake_hands(&mut kafka, 1, "PLAIN");
+        handshake(&mut kafka, 1, "PLAIN");
         let request = SaslAuthenticateRequest {
             auth_bytes: format!("\0app\0{}", password_of("app")).into_bytes().into(),
         };
-        let Response::SaslAuthenticate(answer) = kafka.call(2, request) else {
+        let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
             panic!("another response");
         };
-        let found = (answer.error_code, answer.session_lifetime_ms);
+        let found = (response.error_code, response.session_lifetime_ms);
         assert_eq!(found, (0, lifetime_ms), "{name}");
     }
 }
@@ -177,7 +180,7 @@ fn a_jaas_super_user_manages_users_and_acls() {
     });
     let mut admin = log_in(&rig, "ADMINS", "admin").unwrap();
     admin.topic("t");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     let mut alice = log_in(&rig, "STORED", "alice").unwrap();
     let denied = ErrorCode::TopicAuthorizationFailed as i16;
     assert_eq!(alice.topic("t").error_code, denied);
@@ -237,9 +240,9 @@ fn concurrent_deletions_leave_one_user() {
     let rig = Rig::start_with(|config| {
         config.super_users = SuperUsers(["a", "b"].map(Principal::user).into());
     });
-    assert_eq!(give_password(&mut connect(&rig), "a"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "a"), ErrorCode::None);
     assert_eq!(
-        give_password(&mut connect_as(&rig, "a"), "b"),
+        set_password(&mut connect_as(&rig, "a"), "b"),
         ErrorCode::None
     );
     let mut clients = ["a", "b"].map(|user| (connect_as(&rig, user), user));
@@ -256,10 +259,10 @@ fn concurrent_deletions_leave_one_user() {
 #[test]
 fn handshake_version_0_is_followed_by_unframed_messages() {
     let rig = Rig::start();
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let attempt = |message: &str| {
         let mut kafka = connect(&rig);
-        assert_eq!(shake_hands(&mut kafka, 0, "PLAIN").0, ErrorCode::None);
+        assert_eq!(handshake(&mut kafka, 0, "PLAIN").0, ErrorCode::None);
         let len = u32::try_from(message.len()).unwrap().to_be_bytes();
         let frame = [&len[..], message.as_bytes()].concat();
         kafka.stream().write_all(&frame).unwrap();
@@ -272,7 +275,7 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
         assert!(attempt(wrong).is_closed(), "{wrong:?}");
     }
     let mut skips_login = connect(&rig);
-    shake_hands(&mut skips_login, 0, "PLAIN");
+    handshake(&mut skips_login, 0, "PLAIN");
     assert!(!is_served(&mut skips_login));
 }
 
@@ -291,7 +294,7 @@ fn an_issuer_closes_the_port_and_its_logins_are_not_rejected_without_keys() {
     rig.broker().reconfigure(&config);
     assert!(!is_served(&mut connect(&rig)));
     let mut kafka = connect(&rig);
-    assert_eq!(shake_hands(&mut kafka, 1, "OAUTHBEARER").0, ErrorCode::None);
+    assert_eq!(handshake(&mut kafka, 1, "OAUTHBEARER").0, ErrorCode::None);
     let request = SaslAuthenticateRequest {
         auth_bytes: b"n,,\x01auth=Bearer a.b.c\x01\x01".to_vec().into(),
     };
@@ -307,7 +310,7 @@ fn a_waiting_fetch_delivers_nothing_after_a_deny_rule() {
     });
     let mut admin = connect(&rig);
     admin.topic("t");
-    give_password(&mut admin, "alice");
+    set_password(&mut admin, "alice");
     create_acl(&mut admin, "alice", Permission::Allow);
     let mut alice = connect_as(&rig, "alice");
     start_fetch(&rig, &mut alice);
@@ -330,7 +333,7 @@ fn a_waiting_fetch_of_an_anonymous_client_ends_with_the_first_user() {
     let mut anonymous = connect(&rig);
     anonymous.topic("t");
     start_fetch(&rig, &mut anonymous);
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     connect_as(&rig, "admin").produce("t", 0, batch(&["secret"]));
     assert!(anonymous.is_closed());
 }

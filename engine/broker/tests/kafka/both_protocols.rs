@@ -74,16 +74,16 @@ async fn topic_errors_match_in_both_protocols() {
         ),
     ] {
         assert_eq!(created_by_kafka(&mut kafka, name, settings), code, "{name}");
-        let refused = client.create_topic(name, None, settings).await;
-        assert_eq!(refused.unwrap_err().code(), code, "{name}");
+        let rejected = client.create_topic(name, None, settings).await;
+        assert_eq!(rejected.unwrap_err().code(), code, "{name}");
     }
     for (name, code) in [
         ("none", ErrorCode::UnknownTopicOrPartition),
         ("__consumer_offsets", ErrorCode::InvalidTopicException),
     ] {
         assert_eq!(deleted_by_kafka(&mut kafka, name), code, "{name}");
-        let refused = client.delete_topic(name).await;
-        assert_eq!(refused.unwrap_err().code(), code, "{name}");
+        let rejected = client.delete_topic(name).await;
+        assert_eq!(rejected.unwrap_err().code(), code, "{name}");
     }
     assert_eq!(deleted_by_kafka(&mut kafka, "taken"), ErrorCode::None);
 }
@@ -93,8 +93,8 @@ async fn a_topic_that_cannot_grow_keeps_its_settings() {
     let (_rig, client, _) = start().await;
     client.create_topic("t", Some(3), &[]).await.unwrap();
     let wanted = [("retention.ms", Some("5000"))];
-    let refused = client.alter_topic("t", Some(2), &wanted).await;
-    assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidPartitions);
+    let rejected = client.alter_topic("t", Some(2), &wanted).await;
+    assert_eq!(rejected.unwrap_err().code(), ErrorCode::InvalidPartitions);
     let is_set = async || {
         let topic = client.describe_topic("t").await.unwrap();
         let mut settings = topic.configs.into_iter();

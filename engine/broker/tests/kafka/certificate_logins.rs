@@ -20,14 +20,14 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::admission::{jaas_listener, listener};
 use crate::client::Kafka;
-use crate::logins::{connect, connect_as, give_password, password_of, take_password};
+use crate::logins::{connect, connect_as, password_of, set_password, take_password};
 use crate::rig::Rig;
 
 /// A broker that trusts a CA for client certificates. `CN=operator` is a super user.
 struct Fixture {
     rig: Rig,
     issuer: CertifiedIssuer<'static, KeyPair>,
-    _authority: tempfile::NamedTempFile,
+    _ca: tempfile::NamedTempFile,
 }
 
 impl Fixture {
@@ -36,17 +36,17 @@ impl Fixture {
         params.distinguished_name.push(DnType::CommonName, "CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let authority = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&authority, issuer.pem()).unwrap();
+        let ca = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&ca, issuer.pem()).unwrap();
         let rig = Rig::start_with(|config| {
-            config.tls_client_ca.0 = Some(authority.path().to_owned());
+            config.tls_client_ca.0 = Some(ca.path().to_owned());
             config.super_users = SuperUsers([Principal::user("CN=operator")].into());
             change(config);
         });
         Self {
             rig,
             issuer,
-            _authority: authority,
+            _ca: ca,
         }
     }
 
@@ -98,7 +98,7 @@ fn read_frame(from: &mut impl io::Read) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-fn is_refused(mut kafka: Kafka) -> bool {
+fn is_rejected(mut kafka: Kafka) -> bool {
     kafka.send(12, MetadataRequest::default());
     kafka.is_closed()
 }
@@ -122,8 +122,8 @@ fn a_certificate_is_the_identity_on_ssl_but_not_on_sasl_ssl() {
     let code = |listener, name| fixture.connect(listener, name).topic("t").error_code;
     assert_eq!((code("SSL", "operator"), code("SSL", "alias")), (0, denied));
     assert_eq!(code("MAPPED", "alias"), 0);
-    assert!(is_refused(fixture.connect("MAPPED", "matches no rule")));
-    assert!(is_refused(fixture.connect("SASL", "operator")));
+    assert!(is_rejected(fixture.connect("MAPPED", "matches no rule")));
+    assert!(is_rejected(fixture.connect("SASL", "operator")));
     let mut app = fixture.connect("SASL", "operator");
     assert_eq!(app.log_in("app", &password_of("app")).0, 0);
     assert_eq!(app.topic("t").error_code, denied);
@@ -133,19 +133,19 @@ fn a_certificate_is_the_identity_on_ssl_but_not_on_sasl_ssl() {
 fn a_super_user_with_a_certificate_creates_the_first_user_and_deletes_the_last() {
     let fixture = Fixture::start(|config| config.security = Security::Required);
     let mut operator = fixture.connect("KAFKA", "operator");
-    assert_eq!(give_password(&mut operator, "billing"), ErrorCode::None);
+    assert_eq!(set_password(&mut operator, "billing"), ErrorCode::None);
     let code = connect_as(&fixture.rig, "billing").topic("t").error_code;
     assert_eq!(code, ErrorCode::TopicAuthorizationFailed as i16);
     assert_eq!(take_password(&mut operator, "billing"), ErrorCode::None);
-    assert!(is_refused(connect(&fixture.rig)));
+    assert!(is_rejected(connect(&fixture.rig)));
 }
 
 #[test]
 fn the_last_user_of_a_secured_cluster_cannot_be_deleted() {
     let fixture = Fixture::start(|_| {});
     let mut operator = fixture.connect("KAFKA", "operator");
-    assert_eq!(give_password(&mut operator, "billing"), ErrorCode::None);
+    assert_eq!(set_password(&mut operator, "billing"), ErrorCode::None);
     let code = take_password(&mut operator, "billing");
     assert_eq!(code, ErrorCode::InvalidRequest);
-    assert!(is_refused(connect(&fixture.rig)));
+    assert!(is_rejected(connect(&fixture.rig)));
 }

@@ -84,9 +84,9 @@ fn cleanup_policy_is_a_list_with_a_broker_default() {
         let synonyms = described.synonyms.iter().map(|one| &one.name[..]);
         assert!(synonyms.eq([policy, "log.cleanup.policy"]));
     }
-    for refused in [(SET, "shred"), (APPEND, "shred")] {
-        let code = alter(&mut kafka, &[(policy, refused.0, refused.1)]);
-        assert_eq!(code, ErrorCode::InvalidConfig, "{refused:?}");
+    for rejected in [(SET, "shred"), (APPEND, "shred")] {
+        let code = alter(&mut kafka, &[(policy, rejected.0, rejected.1)]);
+        assert_eq!(code, ErrorCode::InvalidConfig, "{rejected:?}");
     }
 }
 
@@ -95,11 +95,11 @@ fn compaction_lags_are_validated_against_existing_values() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    let (least, most) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    let (min, max) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
     let mut alter = |changes: &[_]| alter(&mut kafka, changes);
-    assert_eq!(alter(&[(least, SET, "1000")]), ErrorCode::None);
-    assert_eq!(alter(&[(most, SET, "999")]), ErrorCode::InvalidConfig);
-    let both = [(least, SET, "10"), (most, SET, "999")];
+    assert_eq!(alter(&[(min, SET, "1000")]), ErrorCode::None);
+    assert_eq!(alter(&[(max, SET, "999")]), ErrorCode::InvalidConfig);
+    let both = [(min, SET, "10"), (max, SET, "999")];
     assert_eq!(alter(&both), ErrorCode::None);
 }
 

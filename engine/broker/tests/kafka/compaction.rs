@@ -48,16 +48,16 @@ fn records_without_a_key_are_rejected_and_reported() {
         let bad = keyed(&records, &compressed(compression));
         for version in [7, 8, 12] {
             let request = produce_request(-1, "t", [(0, Some(bad.clone()))]);
-            let refused = only(kafka.call(version, request));
-            assert_eq!(refused.error_code, ErrorCode::InvalidRecord as i16);
-            let named = refused.record_errors.iter().map(|one| one.batch_index);
+            let rejected = only(kafka.call(version, request));
+            assert_eq!(rejected.error_code, ErrorCode::InvalidRecord as i16);
+            let named = rejected.record_errors.iter().map(|one| one.batch_index);
             let named: Vec<i32> = named.collect();
             let (expected, has_message) = match version {
                 7 => (vec![], false),
                 _ => (vec![1, 3], true),
             };
             assert_eq!(named, expected, "version {version}");
-            assert_eq!(refused.error_message.is_some(), has_message);
+            assert_eq!(rejected.error_message.is_some(), has_message);
         }
         let good = keyed(&records[..1], &compressed(compression));
         kafka.produce("t", 0, good);
@@ -107,9 +107,9 @@ fn an_unreadable_batch_is_rejected() {
     let crc = crc32c::crc32c(&bomb[21..]);
     bomb[17..21].copy_from_slice(&crc.to_be_bytes());
     let request = produce_request(-1, "t", [(0, Some(bomb.into()))]);
-    let refused = only(kafka.call(PRODUCE, request));
-    assert_eq!(refused.error_code, ErrorCode::MessageTooLarge as i16);
-    assert!(refused.error_message.unwrap().contains("decompress"));
+    let rejected = only(kafka.call(PRODUCE, request));
+    assert_eq!(rejected.error_code, ErrorCode::MessageTooLarge as i16);
+    assert!(rejected.error_message.unwrap().contains("decompress"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,8 +121,8 @@ async fn key_validation_covers_native_producers_and_policy_changes() {
     let producer = producer(&client, "t").await;
     let send = async |record: ProducerRecord| producer.send(record).await.unwrap().await;
     let keyless = || ProducerRecord::new("v");
-    let refused = send(keyless()).await.unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::InvalidRecord);
+    let rejected = send(keyless()).await.unwrap_err();
+    assert_eq!(rejected.code(), ErrorCode::InvalidRecord);
     send(keyless().with_key("k")).await.unwrap();
     let change = async |policy| {
         let changes = [("cleanup.policy", Some(policy))];
@@ -213,7 +213,7 @@ async fn both_protocols_read_the_latest_record_of_each_key() {
     assert_eq!(native(consume_all(&client, "t").await), expected);
     drop(client);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let client = rig.client().await;
     assert_eq!(native(consume_all(&client, "t").await), expected);
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());

@@ -206,7 +206,7 @@ fn shutdown_completes_started_requests_and_closes() {
     let data = fetched(waiting.receive(ApiKey::Fetch, FETCH).1);
     assert!(data.responses[0].partitions[0].records.is_empty());
     assert!(waiting.is_closed() && idle.is_closed() && producing.is_closed());
-    rig.start_again();
+    rig.restart();
     assert_eq!(records(&connect(&rig).fetch("t", 0, 0)), from(0, &["x"]));
 }
 

@@ -21,7 +21,7 @@ fn start(settings: &[(&str, &str)]) -> (Rig, Kafka) {
 
 fn restart(rig: &mut Rig) -> Kafka {
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     Kafka::connect(rig.broker().kafka().unwrap())
 }
 
@@ -52,9 +52,9 @@ fn one_invalid_delay_rejects_its_batch_in_every_codec() {
                 ..BatchSpec::default()
             });
             let request = produce_request(-1, TOPIC, [(0, Some(batch.unwrap().into()))]);
-            let refused = only(kafka.call(PRODUCE, request));
-            assert_eq!(refused.error_code, ErrorCode::InvalidRecord as i16);
-            assert_eq!(refused.record_errors[0].batch_index, 1);
+            let rejected = only(kafka.call(PRODUCE, request));
+            assert_eq!(rejected.error_code, ErrorCode::InvalidRecord as i16);
+            assert_eq!(rejected.record_errors[0].batch_index, 1);
         }
     }
     assert_eq!(kafka.produce(TOPIC, 0, delayed([("last", 0)])), 70);

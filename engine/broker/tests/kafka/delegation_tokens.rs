@@ -11,7 +11,7 @@ use ring::{digest, hmac, pbkdf2};
 
 use crate::client::{Kafka, batch, only, produce_request};
 use crate::listeners::cluster::start_three;
-use crate::logins::{connect, connect_as, give_password, take_password};
+use crate::logins::{connect, connect_as, set_password, take_password};
 use crate::quotas::limit;
 use crate::rig::Rig;
 
@@ -43,10 +43,10 @@ pub(crate) fn creation(owner: Option<&str>, renewers: &[&str]) -> CreateDelegati
 
 /// Creates an administrator and two users without permissions, and connects as each.
 fn users(rig: &Rig) -> [Kafka; 3] {
-    assert_eq!(give_password(&mut connect(rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(rig, "admin");
     for user in ["alice", "bob"] {
-        assert_eq!(give_password(&mut admin, user), ErrorCode::None);
+        assert_eq!(set_password(&mut admin, user), ErrorCode::None);
     }
     [admin, connect_as(rig, "alice"), connect_as(rig, "bob")]
 }
@@ -155,7 +155,7 @@ fn log_in(rig: &Rig, token: &Token) -> Option<Kafka> {
     Some(kafka)
 }
 
-fn assert_all_refused(kafka: &mut Kafka, token: &Token, code: ErrorCode) {
+fn assert_all_rejected(kafka: &mut Kafka, token: &Token, code: ErrorCode) {
     assert_eq!(create(kafka, creation(None, &[])), Err(code));
     assert_eq!(renew(kafka, token, -1), Err(code));
     assert_eq!(expire(kafka, token, -1), Err(code));
@@ -165,12 +165,12 @@ fn assert_all_refused(kafka: &mut Kafka, token: &Token, code: ErrorCode) {
 #[test]
 fn tokens_need_a_login_and_a_key() {
     let (rig, token) = (Rig::start(), Token::default());
-    assert_all_refused(
+    assert_all_rejected(
         &mut connect(&rig),
         &token,
         ErrorCode::DelegationTokenRequestNotAllowed,
     );
-    assert_all_refused(
+    assert_all_rejected(
         &mut users(&rig)[0],
         &token,
         ErrorCode::DelegationTokenAuthDisabled,
@@ -185,11 +185,11 @@ fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
     let key = hmac::Key::new(hmac::HMAC_SHA512, KEY.as_bytes());
     hmac::verify(&key, of_admin.token_id.as_bytes(), of_admin.hmac.expose()).unwrap();
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut admin = log_in(&rig, &of_admin).unwrap();
     admin.topic("t");
     assert_eq!(admin.produce("t", 0, batch(&["a"])), 0);
-    assert_all_refused(
+    assert_all_rejected(
         &mut admin,
         &of_admin,
         ErrorCode::DelegationTokenRequestNotAllowed,
@@ -197,9 +197,9 @@ fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
     // With two shards, at least one of three logins uses a cached credential.
     for _ in 0..3 {
         let request = produce_request(-1, "t", [(0, Some(batch(&["b"])))]);
-        let refused = only(log_in(&rig, &of_alice).unwrap().call(9, request));
+        let rejected = only(log_in(&rig, &of_alice).unwrap().call(9, request));
         assert_eq!(
-            refused.error_code,
+            rejected.error_code,
             ErrorCode::TopicAuthorizationFailed as i16
         );
     }
@@ -249,7 +249,7 @@ fn only_the_owner_and_renewers_change_a_token_until_it_expires() {
         token.max_timestamp_ms,
         token.issue_timestamp_ms + 7 * DAY_MS
     );
-    assert_eq!(give_password(admin, "carol"), ErrorCode::None);
+    assert_eq!(set_password(admin, "carol"), ErrorCode::None);
     let carol = &mut connect_as(&rig, "carol");
     assert_eq!([count(carol, None), count(alice, Some(&[]))], [Ok(0); 2]);
     assert_eq!([count(bob, None), count(alice, Some(&["bob"]))], [Ok(1); 2]);

@@ -92,7 +92,7 @@ fn directories_can_be_added_to_a_single_directory() {
     rig.shut_down();
     assert!(!rig.data_dir().join("placement").exists());
     three_directories(rig.config_mut());
-    rig.start_again();
+    rig.restart();
     produce(&[&rig], "new", "x");
     assert_eq!(
         ["data", "b", "c"].map(|it| stored_in(&rig, it, "new").len()),
@@ -118,7 +118,7 @@ fn an_unmounted_directory_is_offline_and_returns_intact() {
     fs::remove_dir_all(path(&rig, "b")).unwrap();
     fs::create_dir(path(&rig, "b")).unwrap();
 
-    rig.start_again();
+    rig.restart();
     assert!(!try_produce(&rig, "t", affected[0], "refused"));
     wait_offline(&rig, &affected);
     assert_eq!(partitions_with(&rig, |it| it.leader_id < 0), affected);
@@ -127,7 +127,7 @@ fn an_unmounted_directory_is_offline_and_returns_intact() {
 
     // This fails if the broker has written to the mount point.
     fs::rename(path(&rig, "away"), path(&rig, "b")).unwrap();
-    rig.start_again();
+    rig.restart();
     wait_offline(&rig, &[]);
     (0..PARTITIONS).for_each(|it| assert_eq!(read(&rig, it), from(0, &["first", "second"])));
 }
@@ -139,7 +139,7 @@ fn a_sole_replica_is_recreated_only_if_its_directory_is_declared_lost() {
     let affected = stored_in(&rig, "b", "t");
     rig.shut_down();
     use_directories(rig.config_mut(), &["data", "c"]);
-    rig.start_again();
+    rig.restart();
     wait_offline(&rig, &affected);
     produce(&[&rig], "new", "x");
     assert!(!try_produce(&rig, "t", affected[0], "refused"));
@@ -153,7 +153,7 @@ fn a_sole_replica_is_recreated_only_if_its_directory_is_declared_lost() {
     unmount(&rig, "b");
     three_directories(rig.config_mut());
     rig.config_mut().lost_log_dirs = DirectoryIds(vec![id.parse().unwrap()]);
-    rig.start_again();
+    rig.restart();
     produce(&[&rig], "t", "new");
     assert_eq!(stored_in(&rig, "b", "t"), affected);
     for partition in 0..PARTITIONS {
@@ -183,7 +183,7 @@ fn the_replicas_of_a_failed_directory_are_copied_again_after_its_removal() {
     let (config, port) = (rigs[0].config_mut(), free_port());
     config.quic.set_port(port);
     config.controller_quorum_voters.0[0].port = port;
-    rigs[0].start_again();
+    rigs[0].restart();
     eventually("the copies", || out_of_sync(&rigs[1]).is_empty());
     for partition in affected {
         eventually("the records", || {

@@ -55,7 +55,7 @@ impl Broker {
 
     fn restart(&mut self) {
         self.rig.shut_down();
-        self.rig.start_again();
+        self.rig.restart();
         self.kafka = connect(&self.rig);
     }
 
@@ -231,7 +231,7 @@ fn a_restart_or_a_deletion_removes_the_future_copy() {
     // A crash leaves the copy under one of these names.
     fs::create_dir_all(&partial).unwrap();
     fs::create_dir_all(partial.with_extension("")).unwrap();
-    broker.rig.start_again();
+    broker.rig.restart();
     broker.kafka = connect(&broker.rig);
     broker.wait_only_in(0);
     broker.assert_records(100);

@@ -147,7 +147,7 @@ fn groups_keep_their_offsets_under_any_topic_defaults() {
     }
     drop(kafka);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     assert_eq!(committed(&mut connect(&rig)), [42]);
 }
 
@@ -234,7 +234,7 @@ fn a_damaged_batch_is_reported_once_and_then_skipped() {
     let second = frames.into_iter().nth(1).unwrap();
     bytes[second + 100] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    rig.start_again();
+    rig.restart();
 
     let mut kafka = connect(&rig);
     let first = kafka.fetch("t", 0, 0);

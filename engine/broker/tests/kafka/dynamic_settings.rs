@@ -114,7 +114,7 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
         assert_eq!(topic.value.as_deref(), Some("123456789"));
         assert_eq!(topic.config_source, OF_BROKER);
         rig.shut_down();
-        rig.start_again();
+        rig.restart();
         kafka = Kafka::connect(rig.broker().kafka().unwrap());
     }
     assert_eq!(alter(&mut kafka, own, name, None), ErrorCode::None);
@@ -260,10 +260,10 @@ fn groups_have_settings_before_they_have_members() {
     let unknown = ListConfigResourcesRequest {
         resource_types: vec![99],
     };
-    let Response::ListConfigResources(refused) = kafka.call(1, unknown) else {
+    let Response::ListConfigResources(rejected) = kafka.call(1, unknown) else {
         panic!("another answer");
     };
-    assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion as i16);
+    assert_eq!(rejected.error_code, ErrorCode::UnsupportedVersion as i16);
 }
 
 #[test]

@@ -93,12 +93,14 @@ fn a_fetch_waits_at_most_max_wait() {
         ..fetch_request("t", [(0, 0)])
     };
     for (max_wait_ms, min_bytes) in [(100, 1), (0, 1), (20_000, 0)] {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let response = fetched(kafka.call(FETCH, waiting(max_wait_ms, min_bytes)));
         let data = &response.responses[0].partitions[0];
         // Null would make some clients drop the connection.
         assert_eq!((data.error_code, &data.records), (0, &RecordSet::default()));
-        assert!(min_bytes == 0 || began.elapsed() >= Duration::from_millis(max_wait_ms as u64));
+        assert!(
+            min_bytes == 0 || started_at.elapsed() >= Duration::from_millis(max_wait_ms as u64)
+        );
     }
 }
 
@@ -197,7 +199,7 @@ fn partition_errors_are_returned_immediately() {
     let (mut rig, _) = start(1);
     // Restart to create an earlier epoch.
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = connect(&rig);
     let fetch = |kafka: &mut Kafka, epoch: i32, last_fetched: i32| {
         let mut request = fetch_request("t", [(0, 0), (1, 0)]);

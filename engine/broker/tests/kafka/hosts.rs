@@ -10,7 +10,7 @@ use millrace_model::ErrorCode;
 use millrace_testkit::ports::has_ipv6;
 
 use crate::client::Kafka;
-use crate::logins::{give_password, password_of};
+use crate::logins::{password_of, set_password};
 use crate::rig::Rig;
 
 const TOPIC: i8 = 2;
@@ -52,10 +52,10 @@ fn allow_from(admin: &mut Kafka, host: &str) {
         permission_type: ALLOW,
     };
     let creations = vec![rule];
-    let Response::CreateAcls(made) = admin.call(2, CreateAclsRequest { creations }) else {
+    let Response::CreateAcls(created) = admin.call(2, CreateAclsRequest { creations }) else {
         panic!("another answer");
     };
-    assert_eq!(made.results[0].error_code, 0, "{host}: {made:?}");
+    assert_eq!(created.results[0].error_code, 0, "{host}: {created:?}");
 }
 
 #[test]
@@ -69,9 +69,9 @@ fn a_host_acl_applies_over_ipv4_and_ipv6() {
     let port = rig.broker().kafka().unwrap().port();
     let mut first = Kafka::connect(SocketAddr::new(V4, port));
     first.topic("t");
-    assert_eq!(give_password(&mut first, "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut first, "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, V4, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     for (host, from) in [
         ("*", &[V4, V6][..]),
         ("127.0.0.1", &[V4]),

@@ -45,7 +45,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
     }
     kafka.produce(&names[14_999], 0, batch(&["kept"]));
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = connect(&rig);
     assert_eq!(listed(&mut kafka), names.len());
     let native = rig.client().await.metadata(None).await.unwrap();
@@ -84,16 +84,16 @@ async fn a_list_of_throttled_replicas_may_be_as_long_as_in_kafka() {
         .create_topic("t", None, &[(NAME, &longest)])
         .await
         .unwrap();
-    for refused in [too_long, format!("{longest}x")] {
+    for rejected in [too_long, format!("{longest}x")] {
         let error = client
-            .alter_topic("t", None, &[(NAME, Some(&refused))])
+            .alter_topic("t", None, &[(NAME, Some(&rejected))])
             .await
             .unwrap_err();
         assert_eq!(error.code(), ErrorCode::InvalidConfig);
         assert!(error.to_string().len() < 1_000);
     }
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let topic = rig.client().await.describe_topic("t").await.unwrap();
     let setting = topic.configs.iter().find(|it| it.name == NAME);
     assert_eq!(setting.unwrap().value, longest);

@@ -33,7 +33,7 @@ pub(crate) fn password_of(user: &str) -> String {
 }
 
 /// Sets a user's password as `kafka-configs.sh` does.
-pub(crate) fn give_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
+pub(crate) fn set_password(kafka: &mut Kafka, user: &str) -> ErrorCode {
     let (salt, iterations) = ([7; 20], 4_096);
     let mut salted = vec![0; 32];
     let rounds = NonZeroU32::new(iterations).unwrap();
@@ -68,10 +68,10 @@ pub(crate) fn deletion_of(user: &str) -> AlterUserScramCredentialsRequest {
 }
 
 fn alter(kafka: &mut Kafka, request: AlterUserScramCredentialsRequest) -> ErrorCode {
-    let Response::AlterUserScramCredentials(answer) = kafka.call(0, request) else {
+    let Response::AlterUserScramCredentials(response) = kafka.call(0, request) else {
         panic!("another answer");
     };
-    ErrorCode::from_i16(answer.results[0].error_code)
+    ErrorCode::from_i16(response.results[0].error_code)
 }
 
 #[test]
@@ -80,12 +80,12 @@ fn the_first_user_enables_authentication_and_can_log_in() {
     let mut before = connect(&rig);
     before.topic("t");
     before.produce("t", 0, batch(&["from the open days"]));
-    assert_eq!(give_password(&mut before, "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut before, "admin"), ErrorCode::None);
     // The existing connection must also authenticate.
     before.send(12, MetadataRequest::default());
     assert!(before.is_closed());
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut anonymous = connect(&rig);
     anonymous.call(
         3,
@@ -120,27 +120,27 @@ fn the_first_user_enables_authentication_and_can_log_in() {
 #[test]
 fn all_failed_logins_get_the_same_response() {
     let rig = Rig::start();
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
-    let refused = |user: &str, password: &str| {
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    let rejected = |user: &str, password: &str| {
         let mut kafka = connect(&rig);
         let response = kafka.log_in(user, password);
         assert!(kafka.is_closed());
         response
     };
-    let wrong = refused("admin", "guessed");
+    let wrong = rejected("admin", "guessed");
     assert_eq!(wrong.0, ErrorCode::SaslAuthenticationFailed as i16);
-    assert_eq!(refused("nobody", "guessed"), wrong);
+    assert_eq!(rejected("nobody", "guessed"), wrong);
     let mut kafka = connect(&rig);
     let request = SaslHandshakeRequest {
         mechanism: "GSSAPI".to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
+    let Response::SaslHandshake(reply) = kafka.call(1, request) else {
         panic!("another answer");
     };
     let unsupported = ErrorCode::UnsupportedSaslMechanism as i16;
-    assert_eq!(answer.error_code, unsupported);
+    assert_eq!(reply.error_code, unsupported);
     assert_eq!(
-        answer.mechanisms,
+        reply.mechanisms,
         ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]
     );
     assert_eq!(kafka.log_in("admin", &password_of("admin")), (0, None));
@@ -151,20 +151,20 @@ fn denied_topics_are_counted_only_when_requested_by_name() {
     let rig = Rig::start();
     let mut first = connect(&rig);
     first.topic("t");
-    assert_eq!(give_password(&mut first, "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut first, "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     let mut alice = connect_as(&rig, "alice");
-    let refused = || metric(&rig, "millrace_refused_operations_total");
+    let rejected = || metric(&rig, "millrace_refused_operations_total");
     let all = MetadataRequest {
         topics: None,
         ..Default::default()
     };
     assert_eq!(metadata(alice.call(12, all)).topics, []);
-    assert_eq!(refused(), 0);
+    assert_eq!(rejected(), 0);
     let code = alice.topic("t").error_code;
     assert_eq!(code, ErrorCode::TopicAuthorizationFailed as i16);
-    assert_eq!(refused(), 1);
+    assert_eq!(rejected(), 1);
 }
 
 #[test]
@@ -179,9 +179,9 @@ fn unauthenticated_clients_are_limited_to_short_frames() {
 #[test]
 fn a_deleted_user_loses_its_connections_and_moved_connections_keep_their_user() {
     let rig = Rig::start_with(|config| config.num_partitions = 2.try_into().unwrap());
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.topic("t");
     for number in 0..16 {
         let mut kafka = connect_as(&rig, "admin");
@@ -202,11 +202,11 @@ fn an_open_cluster_requires_no_login_even_with_users() {
     let request = SaslHandshakeRequest {
         mechanism: "PLAIN".to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
+    let Response::SaslHandshake(response) = kafka.call(1, request) else {
         panic!("another answer");
     };
-    assert_eq!(answer.error_code, ErrorCode::IllegalSaslState as i16);
-    assert_eq!(give_password(&mut kafka, "admin"), ErrorCode::None);
+    assert_eq!(response.error_code, ErrorCode::IllegalSaslState as i16);
+    assert_eq!(set_password(&mut kafka, "admin"), ErrorCode::None);
     let every_rule = DescribeAclsRequest {
         resource_type_filter: 1,
         pattern_type_filter: 1,
@@ -230,7 +230,7 @@ fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
     });
     let mut anonymous = connect(&rig);
     anonymous.topic("t");
-    assert_eq!(give_password(&mut anonymous, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut anonymous, "alice"), ErrorCode::None);
     anonymous.produce("t", 0, batch(&["no rule is about it"]));
     let mut allow = |principal: &str| {
         let rule = AclCreation {
@@ -255,8 +255,8 @@ fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
         let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
         ErrorCode::from_i16(only(kafka.call(9, request)).error_code)
     };
-    let refused = ErrorCode::TopicAuthorizationFailed;
-    assert_eq!(written(&mut connect(&rig)), refused);
+    let rejected = ErrorCode::TopicAuthorizationFailed;
+    assert_eq!(written(&mut connect(&rig)), rejected);
     assert_eq!(written(&mut connect_as(&rig, "alice")), ErrorCode::None);
     allow("User:ANONYMOUS");
     assert_eq!(written(&mut connect(&rig)), ErrorCode::None);

@@ -45,7 +45,7 @@ fn all_serve(shards: u8) {
     assert_eq!(stored, 2 * u64::from(shards) * CONNECTIONS as u64);
     drop(connections);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = connect(&rig);
     for partition in 0..partitions {
         assert_eq!(records(&kafka.fetch("t", partition, 0)), from(0, &values));

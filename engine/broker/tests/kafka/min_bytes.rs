@@ -26,7 +26,7 @@ fn start(batches: &[i32]) -> (Rig, Kafka) {
         produce(&mut kafka, partition, *batches);
     }
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let kafka = connect(&rig);
     (rig, kafka)
 }

@@ -63,16 +63,16 @@ fn list_offsets_works_in_every_version_on_every_shard() {
         (9, -5, (-1, -1)),
     ] {
         for version in 1..=10 {
-            let answers = list(&mut kafka, version, timestamp, -1);
+            let responses = list(&mut kafka, version, timestamp, -1);
             let unknown = ErrorCode::UnknownTopicOrPartition as i16;
-            assert_eq!(answers[2].error_code, unknown);
-            for answer in &answers[..2] {
+            assert_eq!(responses[2].error_code, unknown);
+            for response in &responses[..2] {
                 if version < first_version {
                     let code = ErrorCode::UnsupportedVersion as i16;
-                    assert_eq!(answer.error_code, code);
+                    assert_eq!(response.error_code, code);
                 } else {
-                    assert_eq!(answer.error_code, 0);
-                    assert_eq!((answer.offset, answer.timestamp), found);
+                    assert_eq!(response.error_code, 0);
+                    assert_eq!((response.offset, response.timestamp), found);
                 }
             }
         }
@@ -107,9 +107,9 @@ fn a_partition_requested_twice_is_rejected() {
 #[test]
 fn an_empty_log_has_no_largest_timestamp() {
     let (_rig, mut kafka) = start();
-    let answer = &list(&mut kafka, 7, -3, -1)[0];
+    let response = &list(&mut kafka, 7, -3, -1)[0];
     assert_eq!(
-        (answer.error_code, answer.offset, answer.timestamp),
+        (response.error_code, response.offset, response.timestamp),
         (0, -1, -1)
     );
 }
@@ -120,8 +120,8 @@ fn max_timestamp_refers_to_a_readable_record() {
     kafka.produce("t", 0, batch(&["a", "b", "c"]));
     kafka.produce("t", 0, batch(&["d", "e"]));
     delete(&mut kafka, 0, 3);
-    let answer = &list(&mut kafka, 7, -3, -1)[0];
-    assert_eq!((answer.offset, answer.timestamp), (4, base_time() + 1));
+    let response = &list(&mut kafka, 7, -3, -1)[0];
+    assert_eq!((response.offset, response.timestamp), (4, base_time() + 1));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn leader_epochs_are_checked() {
     let (mut rig, _) = start();
     // Restart to create an earlier epoch.
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let current = kafka.topic("t").partitions[0].leader_epoch;
     for (epoch, code) in [
@@ -137,8 +137,8 @@ fn leader_epochs_are_checked() {
         (current - 1, ErrorCode::FencedLeaderEpoch),
         (current + 1, ErrorCode::UnknownLeaderEpoch),
     ] {
-        let answer = &list(&mut kafka, 4, -1, epoch)[0];
-        assert_eq!(ErrorCode::from_i16(answer.error_code), code);
+        let response = &list(&mut kafka, 4, -1, epoch)[0];
+        assert_eq!(ErrorCode::from_i16(response.error_code), code);
     }
 }
 
@@ -171,7 +171,7 @@ fn epochs_end_where_the_next_begins() {
     assert_eq!(end_of_epoch(&mut kafka, first), (first, 0));
     kafka.produce("t", 0, batch(&["a", "b"]));
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let second = kafka.topic("t").partitions[0].leader_epoch;
     assert!(second > first);
@@ -284,12 +284,15 @@ fn metadata_lists_creates_and_rejects_topics() {
         ErrorCode::InvalidTopicException as i16,
     ];
     assert_eq!(codes.collect::<Vec<_>>(), expected);
-    let made = send(&mut kafka, 12, topics(&["new"]), true);
+    let created = send(&mut kafka, 12, topics(&["new"]), true);
     assert_eq!(
-        (made.topics[0].error_code, made.topics[0].partitions.len()),
+        (
+            created.topics[0].error_code,
+            created.topics[0].partitions.len()
+        ),
         (0, 2)
     );
-    let id = made.topics[0].topic_id;
+    let id = created.topics[0].topic_id;
     let by_id = |topic_id| {
         Some(vec![MetadataRequestTopic {
             topic_id,

@@ -132,11 +132,11 @@ fn batches_in_flight_do_not_overtake_a_rejected_batch() {
         let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
-    let refused = (ErrorCode::UnknownTopicOrPartition, -1);
-    assert_eq!(send(&mut kafka, 0), refused);
+    let rejected = (ErrorCode::UnknownTopicOrPartition, -1);
+    assert_eq!(send(&mut kafka, 0), rejected);
     kafka.topic("t");
     // If accepted, this would be the first batch of an unknown producer.
-    assert_eq!(send(&mut kafka, 1), refused);
+    assert_eq!(send(&mut kafka, 1), rejected);
     assert_eq!(send(&mut kafka, 0), (ErrorCode::None, 0));
     assert_eq!(send(&mut kafka, 1), (ErrorCode::None, 1));
 }
@@ -171,10 +171,10 @@ fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
         (Some(two.into()), ErrorCode::InvalidRecord),
     ];
     for (records, code) in cases {
-        let refused = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, records)])));
-        assert_eq!(ErrorCode::from_i16(refused.error_code), code);
-        assert_eq!(refused.base_offset, -1);
-        assert!(refused.error_message.is_some());
+        let rejected = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, records)])));
+        assert_eq!(ErrorCode::from_i16(rejected.error_code), code);
+        assert_eq!(rejected.base_offset, -1);
+        assert!(rejected.error_message.is_some());
     }
     assert_eq!(
         kafka.produce("t", 0, good),
@@ -352,18 +352,18 @@ fn records_that_no_consumer_could_read_are_rejected_in_every_codec() {
         let good = compressed(&["a", "b", "c"], codec);
         let rubbish = vec![0x7F; good.len() - 61];
         let request = produce_request(-1, "t", [(0, patched(&good, 61, &rubbish))]);
-        let refused = only(kafka.call(PRODUCE, request));
-        let code = ErrorCode::from_i16(refused.error_code);
+        let rejected = only(kafka.call(PRODUCE, request));
+        let code = ErrorCode::from_i16(rejected.error_code);
         assert_eq!(code, ErrorCode::InvalidRecord, "{codec}");
-        assert!(refused.error_message.is_some());
+        assert!(rejected.error_message.is_some());
         kafka.produce("t", 0, good);
     }
     // The second of three records has the offset delta of the third.
     let second = patched(&batch(&["a", "b", "c"]), 61 + 8 + 3, &[4]);
-    let refused = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, second)])));
-    let code = ErrorCode::from_i16(refused.error_code);
+    let rejected = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, second)])));
+    let code = ErrorCode::from_i16(rejected.error_code);
     assert_eq!(code, ErrorCode::InvalidRecord);
-    let named = refused.record_errors.iter().map(|one| one.batch_index);
+    let named = rejected.record_errors.iter().map(|one| one.batch_index);
     assert_eq!(named.collect::<Vec<_>>(), [1]);
 }
 

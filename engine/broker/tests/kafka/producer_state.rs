@@ -33,11 +33,11 @@ fn at_the_bound_new_producers_get_a_retriable_error_and_known_ones_are_served() 
     kafka.topic("t");
     let rounds =
         (0..40).flat_map(|round| first_batches(&mut kafka, round * 100..round * 100 + 100));
-    let refused: Vec<_> = rounds.filter(|response| response.error_code != 0).collect();
-    assert!((1..1_000).contains(&refused.len()), "{}", refused.len());
-    assert!(ErrorCode::from_i16(refused[0].error_code).is_retriable());
+    let rejected: Vec<_> = rounds.filter(|response| response.error_code != 0).collect();
+    assert!((1..1_000).contains(&rejected.len()), "{}", rejected.len());
+    assert!(ErrorCode::from_i16(rejected[0].error_code).is_retriable());
     let counted = metric(&rig, "millrace_new_producers_refused");
-    assert_eq!(counted, refused.len() as u64);
+    assert_eq!(counted, rejected.len() as u64);
     let retry = first_batches(&mut kafka, 0..1).remove(0);
     assert_eq!((retry.error_code, retry.base_offset), (0, 0));
     kafka.produce("t", 0, batch(&["not idempotent"]));

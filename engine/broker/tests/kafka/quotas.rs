@@ -199,8 +199,8 @@ fn excess_topic_changes_are_rejected_if_the_client_knows_the_error_code() {
     let mut greedy = greedy(&rig);
     // A request is applied in full.
     assert_eq!(create(&mut greedy, 6, "a"), (ErrorCode::None, false));
-    let refused = (ErrorCode::ThrottlingQuotaExceeded, true);
-    assert_eq!(create(&mut greedy, 6, "b"), refused);
+    let rejected = (ErrorCode::ThrottlingQuotaExceeded, true);
+    assert_eq!(create(&mut greedy, 6, "b"), rejected);
     assert_eq!(create(&mut greedy, 5, "b"), (ErrorCode::None, true));
     let request = DeleteTopicsRequest {
         topic_names: vec!["a".to_owned()],
@@ -210,7 +210,7 @@ fn excess_topic_changes_are_rejected_if_the_client_knows_the_error_code() {
         panic!("another answer");
     };
     let code = ErrorCode::from_i16(response.responses[0].error_code);
-    assert_eq!((code, response.throttle_time_ms > 1_000_000), refused);
+    assert_eq!((code, response.throttle_time_ms > 1_000_000), rejected);
     // Auto-created topics count too.
     let response = greedy.topic("c");
     let again = ErrorCode::LeaderNotAvailable;
@@ -225,7 +225,7 @@ fn request_quotas_apply_and_survive_a_restart() {
     limit(&mut admin, all, "request_percentage", Some(1e-6));
     limit_greedy(&mut admin, "producer_byte_rate", Some(5.0));
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = connect(&rig);
     kafka.topic("t");
     let response = metadata(kafka.call(12, MetadataRequest::default()));

@@ -8,7 +8,7 @@ use millrace_testkit::poll::eventually;
 use millrace_testkit::share_group::{delete_offsets, join, offsets, reset};
 
 use crate::client::{Kafka, base_time, batch};
-use crate::logins::{connect, connect_as, give_password};
+use crate::logins::{connect, connect_as, set_password};
 use crate::metrics::metric;
 use crate::rig::Rig;
 
@@ -244,9 +244,9 @@ fn settings_decide_the_start_and_the_heartbeat_interval() {
 #[test]
 fn naming_a_dead_letter_topic_or_copying_to_it_needs_write() {
     let rig = Rig::start();
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let admin = &mut connect_as(&rig, "admin");
-    assert_eq!(give_password(admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(admin, "alice"), ErrorCode::None);
     let alice = &mut connect_as(&rig, "alice");
     let allow = |admin: &mut Kafka, resource_type, name: &str, operation| {
         let creations = vec![AclCreation {

@@ -18,7 +18,7 @@ use millrace_testkit::delays::visible;
 use serde_json::{Value, json};
 
 use crate::client::{Kafka, batches, metadata};
-use crate::logins::{connect, connect_as, give_password};
+use crate::logins::{connect, connect_as, set_password};
 use crate::rig::{Rig, consume_all};
 use crate::share::consumer::ShareConsumer;
 
@@ -52,7 +52,7 @@ async fn data_of_earlier_releases_is_read_completely() {
             }
             assert_holds(&rig, &holds).await;
             rig.shut_down();
-            rig.start_again();
+            rig.restart();
             assert_holds(&rig, &holds).await;
             assert_closes(&mut rig, &holds);
         }
@@ -110,9 +110,9 @@ async fn assert_mirror(rig: &Rig, holds: &Value) {
 /// Checks that the first user enables authentication on a previously open cluster, which requires a
 /// metadata upgrade.
 fn assert_closes(rig: &mut Rig, holds: &Value) {
-    assert_eq!(give_password(&mut connect(rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(rig), "admin"), ErrorCode::None);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut anonymous = connect(rig);
     anonymous.send(12, MetadataRequest::default());
     assert!(anonymous.is_closed());

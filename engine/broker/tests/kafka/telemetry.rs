@@ -68,9 +68,9 @@ fn get(rig: &Rig, path: &str) -> String {
         "GET {path} HTTP/1.1\r\nhost: broker\r\nconnection: close\r\n\r\n"
     )
     .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn clients_push_subscribed_metrics() {
     let name = "org.apache.kafka.producer.record.queue.time.avg";
     let (none, gzip) = (0, 1);
     let subscription = response.subscription_id;
-    let refused = [
+    let rejected = [
         (
             ErrorCode::InvalidRequest,
             push(
@@ -143,7 +143,7 @@ fn clients_push_subscribed_metrics() {
             push(id, subscription, gzip, message(name, 1.0)),
         ),
     ];
-    for (expected, code) in refused {
+    for (expected, code) in rejected {
         assert_eq!(code, expected);
     }
     assert_eq!(
@@ -188,8 +188,8 @@ fn next_request(collector: &TcpListener) -> (String, serde_json::Value) {
     }
     let mut body = vec![0; len];
     reader.read_exact(&mut body).unwrap();
-    let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}";
-    reader.get_mut().write_all(answer).unwrap();
+    let response = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}";
+    reader.get_mut().write_all(response).unwrap();
     let path = first.split(' ').nth(1).unwrap().to_owned();
     (path, serde_json::from_slice(&body).unwrap())
 }

@@ -23,7 +23,7 @@ use crate::client::{
     FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, from, metadata, only, produce_request,
     records,
 };
-use crate::logins::{connect, connect_as, give_password, password_of};
+use crate::logins::{connect, connect_as, password_of, set_password};
 use crate::metrics::metric;
 use crate::quotas::limit;
 use crate::rig::Rig;
@@ -35,7 +35,7 @@ struct Secured {
 }
 
 /// The CA for client certificates.
-struct Authority {
+struct CertificateAuthority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -43,7 +43,7 @@ struct Authority {
 /// A client's certificate and private key.
 type Proof = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
-impl Authority {
+impl CertificateAuthority {
     fn new(name: &str) -> Self {
         let pair = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -147,10 +147,10 @@ impl Secured {
         let request = SaslAuthenticateRequest {
             auth_bytes: auth_bytes.into(),
         };
-        let Response::SaslAuthenticate(answer) = self.call(2, request) else {
+        let Response::SaslAuthenticate(response) = self.call(2, request) else {
             panic!("another answer");
         };
-        assert_eq!((answer.error_code, answer.error_message), (0, None));
+        assert_eq!((response.error_code, response.error_message), (0, None));
     }
 }
 
@@ -198,9 +198,9 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
     let mut first = connect(&rig);
     first.topic("t");
     first.topic("of-others");
-    assert_eq!(give_password(&mut first, "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut first, "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     let rule = AclCreation {
         resource_type: 2,
         resource_name: "t".to_owned(),
@@ -235,9 +235,9 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
         assert_eq!(found, IN_FLIGHT as usize);
         *begin += IN_FLIGHT;
         // The principal is still alice.
-        let refused = produce_request(-1, "of-others", [(index, Some(batch(&["x"])))]);
-        let refused = only(alice.call(PRODUCE, refused)).error_code;
-        assert_eq!(refused, ErrorCode::TopicAuthorizationFailed as i16);
+        let rejected = produce_request(-1, "of-others", [(index, Some(batch(&["x"])))]);
+        let rejected = only(alice.call(PRODUCE, rejected)).error_code;
+        assert_eq!(rejected, ErrorCode::TopicAuthorizationFailed as i16);
         if metric(&rig, "millrace_kafka_connections_moved") >= moves {
             break;
         }
@@ -308,7 +308,10 @@ fn close_notify_is_echoed_with_and_without_requests_and_quotas() {
 fn the_client_ca_is_reloaded_at_run_time() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("clients.pem");
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (
+        CertificateAuthority::new("old"),
+        CertificateAuthority::new("new"),
+    );
     std::fs::write(&file, &old.pem).unwrap();
     let mut config = None;
     let rig = Rig::start_with(|of_rig| {
@@ -317,8 +320,8 @@ fn the_client_ca_is_reloaded_at_run_time() {
         config = Some(of_rig.clone());
     });
     let config = config.unwrap();
-    let gets_in = |authority: &Authority| {
-        let proof = Some(authority.sign("alice"));
+    let gets_in = |ca: &CertificateAuthority| {
+        let proof = Some(ca.sign("alice"));
         let mut secured = Secured::connect_as(&rig, &rustls::version::TLS13, proof);
         secured.try_call(12, MetadataRequest::default()).is_ok()
     };

@@ -71,38 +71,38 @@ fn issued(config: &mut Config, keys_url: &str) {
     }
 }
 
-fn shake_hands(kafka: &mut Kafka) -> (i16, Vec<String>) {
+fn handshake(kafka: &mut Kafka) -> (i16, Vec<String>) {
     let request = SaslHandshakeRequest {
         mechanism: MECHANISM.to_owned(),
     };
-    let Response::SaslHandshake(answer) = kafka.call(1, request) else {
+    let Response::SaslHandshake(response) = kafka.call(1, request) else {
         panic!("another answer");
     };
-    (answer.error_code, answer.mechanisms)
+    (response.error_code, response.mechanisms)
 }
 
 fn authenticate(kafka: &mut Kafka, message: String) -> SaslAuthenticateResponse {
     let request = SaslAuthenticateRequest {
         auth_bytes: message.into_bytes().into(),
     };
-    let Response::SaslAuthenticate(answer) = kafka.call(2, request) else {
+    let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
         panic!("another answer");
     };
-    answer
+    response
 }
 
 /// Sends a token and returns the connection and response.
 fn log_in(rig: &Rig, token: &str) -> (Kafka, SaslAuthenticateResponse) {
     let mut kafka = connect(rig);
-    let (code, offered) = shake_hands(&mut kafka);
+    let (code, offered) = handshake(&mut kafka);
     assert_eq!(code, 0, "{offered:?}");
-    let answer = authenticate(&mut kafka, format!("n,,\x01auth=Bearer {token}\x01\x01"));
-    (kafka, answer)
+    let response = authenticate(&mut kafka, format!("n,,\x01auth=Bearer {token}\x01\x01"));
+    (kafka, response)
 }
 
-fn is_in(answer: &SaslAuthenticateResponse) -> bool {
-    assert_eq!(answer.error_code, 0);
-    answer.auth_bytes.expose().is_empty()
+fn is_in(response: &SaslAuthenticateResponse) -> bool {
+    assert_eq!(response.error_code, 0);
+    response.auth_bytes.expose().is_empty()
 }
 
 #[test]
@@ -111,16 +111,16 @@ fn a_token_authenticates_until_it_expires() {
     std::fs::write(&file, key_set(1)).unwrap();
     let url = format!("file://{}", file.path().display());
     let rig = Rig::start_with(|config| issued(config, &url));
-    let (mut kafka, answer) = log_in(&rig, &token(1, &claims()));
-    assert!(is_in(&answer));
-    assert!((1..=600_000).contains(&answer.session_lifetime_ms));
+    let (mut kafka, reply) = log_in(&rig, &token(1, &claims()));
+    assert!(is_in(&reply));
+    assert!((1..=600_000).contains(&reply.session_lifetime_ms));
     kafka.topic("t");
     kafka.produce("t", 0, batch(&["of alice"]));
 
     let mut short = claims();
     short["exp"] = json!(now() + 1);
-    let (mut kafka, answer) = log_in(&rig, &token(1, &short));
-    assert!(is_in(&answer));
+    let (mut kafka, reply) = log_in(&rig, &token(1, &short));
+    assert!(is_in(&reply));
     // Requests succeed until the token expires.
     loop {
         kafka.send(0, ApiVersionsRequest::default());
@@ -142,8 +142,8 @@ fn a_token_authenticates_until_it_expires() {
         token(2, &claims()),
         format!("{unsigned}.{}.", text(claims().to_string().as_bytes())),
     ] {
-        let (mut kafka, answer) = log_in(&rig, &bad);
-        assert!(!is_in(&answer), "{bad}");
+        let (mut kafka, reply) = log_in(&rig, &bad);
+        assert!(!is_in(&reply), "{bad}");
         let response = authenticate(&mut kafka, "\x01".to_owned());
         let code = ErrorCode::from_i16(response.error_code);
         assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
@@ -166,10 +166,10 @@ fn serve(document: Arc<Mutex<String>>) -> SocketAddr {
             assert_eq!(request_lines[0], "GET /keys HTTP/1.1");
             let body = document.lock().unwrap().clone();
             let len = body.len();
-            let answer =
+            let response =
                 format!("HTTP/1.1 200 OK\r\ncontent-length: {len}\r\nconnection: close\r\n\r\n");
             // The broker may have disconnected.
-            let _ = stream.write_all((answer + &body).as_bytes());
+            let _ = stream.write_all((response + &body).as_bytes());
         }
     });
     address

@@ -7,7 +7,7 @@ use millrace_replication::cluster::{Acl, Operation, ResourceType};
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
 use crate::client::Kafka;
-use crate::logins::{connect, connect_as, give_password, password_of};
+use crate::logins::{connect, connect_as, password_of, set_password};
 use crate::rig::Rig;
 
 /// Starts a broker with the topics `mine` and `theirs`, and the users `admin` and `alice`.
@@ -16,9 +16,9 @@ fn start() -> (Rig, Kafka) {
     let mut anonymous = connect(&rig);
     anonymous.topic("mine");
     anonymous.topic("theirs");
-    assert_eq!(give_password(&mut anonymous, "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut anonymous, "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     (rig, admin)
 }
 
@@ -113,7 +113,7 @@ fn a_pattern_follows_the_acls_of_its_member_across_a_restart() {
     );
     drop((admin, alice));
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     assert_eq!(
         settle(&mut connect_as(&rig, "alice"), &mut epoch),
         ["theirs"]

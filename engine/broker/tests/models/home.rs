@@ -1,4 +1,4 @@
-//! A shard as the bell and the pool see it. Like a shard whose ring naps, it notices a wake-up only when its bell rings.
+//! A shard as the doorbell and the pool see it. Like a shard whose ring naps, it notices a wake-up only when its doorbell rings.
 
 use std::cell::RefCell;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use loom::sync::atomic::AtomicBool;
 
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::pool::{Job, Pool};
 use crate::sync::wait_readable;
 use crate::task_waker::ReadyTasks;
@@ -24,16 +24,16 @@ pub(crate) fn current() -> Rc<Home> {
     CURRENT.with(|current| current.borrow().clone()).unwrap()
 }
 
-pub(crate) fn application_bell() -> Option<Weak<Bell>> {
+pub(crate) fn application_doorbell() -> Option<Weak<Doorbell>> {
     None
 }
 
-pub(crate) fn signal(bell: Arc<Bell>) {
-    bell.signal();
+pub(crate) fn signal(doorbell: Arc<Doorbell>) {
+    doorbell.signal();
 }
 
 impl Home {
-    pub(crate) fn run_beside(&self, job: Job) {
+    pub(crate) fn run_blocking(&self, job: Job) {
         self.pool.run(job);
     }
 
@@ -41,17 +41,17 @@ impl Home {
         self.pool.set_limit(factor);
     }
 
-    pub(crate) fn is_idle_beside(&self) -> bool {
+    pub(crate) fn is_blocking_pool_idle(&self) -> bool {
         self.pool.is_idle()
     }
 }
 
-/// Sleeps until the bell has rung, as both runtimes do.
-pub(crate) fn await_ring(bell: &Bell) {
-    while !bell.take_rung() {
-        bell.sleep_unless_rung(|| {
-            wait_readable(bell.descriptor());
-            bell.silence();
+/// Sleeps until the doorbell has rung, as both runtimes do.
+pub(crate) fn await_ring(doorbell: &Doorbell) {
+    while !doorbell.take_rung() {
+        doorbell.sleep_unless_rung(|| {
+            wait_readable(doorbell.descriptor());
+            doorbell.silence();
         });
     }
 }
@@ -67,12 +67,12 @@ impl Wake for IsWoken {
 
 /// Runs `future` as the only task of a shard.
 pub(crate) fn run<F: Future>(future: F) -> F::Output {
-    let bell = Arc::new(Bell::new().unwrap());
+    let doorbell = Arc::new(Doorbell::new().unwrap());
     let home = Home { pool: Pool::new(1) };
     CURRENT.with(|current| current.replace(Some(Rc::new(home))));
     let is_woken = Arc::new(IsWoken(AtomicBool::new(false), crate::place()));
     let waker = Waker::from(Arc::clone(&is_woken));
-    let (ready, future) = (ReadyTasks::new(&bell), pin!(future));
+    let (ready, future) = (ReadyTasks::new(&doorbell), pin!(future));
     let mut future = pin!(ready.track(future));
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -81,8 +81,8 @@ pub(crate) fn run<F: Future>(future: F) -> F::Output {
         }
         while !is_woken.0.swap(false, Ordering::Acquire) {
             assert!(ready.is_empty(), "a ready task is scheduled");
-            await_ring(&bell);
-            bell.wake_posted(&mut Vec::new());
+            await_ring(&doorbell);
+            doorbell.wake_posted(&mut Vec::new());
         }
     }
 }

@@ -81,7 +81,7 @@ impl<D: Disk> Log<D> {
         Rc::downgrade(&self.0)
     }
 
-    pub(crate) fn wait_in_line(&self, waits: bool) -> bool {
+    pub(crate) fn set_queued(&self, waits: bool) -> bool {
         self.waits.replace(waits)
     }
 
@@ -114,7 +114,7 @@ impl<D: Disk> Log<D> {
         (run, Arc::clone(&self.mark))
     }
 
-    pub(crate) fn give_to_journal(&self) {
+    pub(crate) fn mark_journaled(&self) {
         self.given.set(self.end());
     }
 

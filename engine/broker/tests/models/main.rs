@@ -6,10 +6,10 @@
 //! | --- | --- |
 //! | `sync` | atomics, locks, threads and the event descriptor, by loom's |
 //! | `channels` | `flume` and `futures-channel`, by the same channels with each operation as one step of loom |
-//! | `home` | the runtime of a shard, by a loop that sleeps until its bell rings: a lost wake-up is a deadlock |
+//! | `home` | the runtime of a shard, by a loop that sleeps until its doorbell rings: a lost wake-up is a deadlock |
 //! | `log` | the logs and the storage around a journal, by logs that check each acknowledgement |
 //!
-//! The real `home.rs` is confined to its thread, except for the bell and the pool that it holds.
+//! The real `home.rs` is confined to its thread, except for the doorbell and the pool that it holds.
 //! Arguments select models by name; `LOOM_MAX_PREEMPTIONS` searches deeper.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -40,9 +40,6 @@ macro_rules! thread_local {
 
 #[path = "../../../../storage/src/disk/files/backlog.rs"]
 mod backlog;
-#[allow(unused, reason = "the models use a part")]
-#[path = "../../../base/runtime/src/bell.rs"]
-mod bell;
 #[path = "../../../servers/kafka/src/fetch/change_list.rs"]
 mod change_list;
 #[allow(unused, reason = "the models use a part")]
@@ -53,6 +50,9 @@ mod countdown;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../../storage/src/decoder.rs"]
 mod decoder;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../base/runtime/src/doorbell.rs"]
+mod doorbell;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../shard/src/pages/home_bytes.rs"]
 mod home_bytes;
@@ -83,8 +83,8 @@ mod sync;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bell::across;
 use channels::{Receiver, Sender, bounded, oneshot, unbounded};
+use doorbell::across;
 use log as storage;
 use millrace_storage::disk;
 use sync::{Mutex, MutexGuard};

@@ -12,10 +12,10 @@ use loom::sync::mpsc;
 use millrace_model::{Offset, ShardId};
 
 use crate::backlog::{Backlogs, Limits};
-use crate::bell::Bell;
 use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
+use crate::doorbell::Doorbell;
 use crate::home::{await_ring, run};
 use crate::home_bytes::share;
 use crate::journal::Scenario;
@@ -64,20 +64,20 @@ async fn cancel(future: impl Future) {
 }
 
 fn bell_publishes_each_of_two_writes() {
-    let (bell, value) = (
-        Arc::new(Bell::new().unwrap()),
+    let (doorbell, value) = (
+        Arc::new(Doorbell::new().unwrap()),
         Arc::new(AtomicUsize::new(0)),
     );
-    let (their_bell, their_value) = (Arc::clone(&bell), Arc::clone(&value));
+    let (their_doorbell, their_value) = (Arc::clone(&doorbell), Arc::clone(&value));
     spawn(move || {
         for next in 1..=2 {
             their_value.store(next, Relaxed);
-            their_bell.ring();
+            their_doorbell.ring();
         }
     });
-    await_ring(&bell);
+    await_ring(&doorbell);
     while value.load(Relaxed) < 2 {
-        await_ring(&bell);
+        await_ring(&doorbell);
     }
 }
 
@@ -382,8 +382,8 @@ fn countdown_ends_once_and_returns_each_result_once() {
 fn change_list_loses_no_change_to_a_cancelled_wait() {
     // A waiter is the generation of the consumer's port.
     let list = Arc::new(ChangeList::<u8, u8>::new());
-    let answers = Arc::new([Mailbox::<(u8, Inspected, usize)>::default()]);
-    let (owner, mailboxes) = (Arc::clone(&list), Arc::clone(&answers));
+    let responses = Arc::new([Mailbox::<(u8, Inspected, usize)>::default()]);
+    let (owner, mailboxes) = (Arc::clone(&list), Arc::clone(&responses));
     spawn(move || {
         for _ in 0..2 {
             if let Some(generation) = owner.add(7) {
@@ -404,7 +404,7 @@ fn change_list_loses_no_change_to_a_cancelled_wait() {
                 continue;
             }
             loop {
-                if let Some((1, inspected, count)) = receive(&answers[0]).await.pop() {
+                if let Some((1, inspected, count)) = receive(&responses[0]).await.pop() {
                     list.remove_answered(inspected, |_| true);
                     seen += count;
                     break;

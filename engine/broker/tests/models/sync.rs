@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LockResult, Weak};
 use std::time::Duration;
 
-pub(crate) use crate::bell::across;
+pub(crate) use crate::doorbell::across;
 
 // These belong to the system's thread, and so to all threads of a model.
 std::thread_local! {
@@ -23,7 +23,7 @@ pub(crate) fn reset() {
     TIMEOUTS.take();
 }
 
-pub(crate) fn wake_together(wake: impl FnOnce()) {
+pub(crate) fn wake_batch(wake: impl FnOnce()) {
     wake();
 }
 

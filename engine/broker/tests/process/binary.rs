@@ -179,10 +179,10 @@ fn sighup_reloads_dynamic_settings_and_reports_static_ones() {
 
     save_pair("key-of-another.pem");
     broker.signal(libc::SIGHUP);
-    let refused = broker.wait_for_log("the old one remains in use");
+    let rejected = broker.wait_for_log("the old one remains in use");
     assert!(
-        refused.contains("ERROR") && refused.contains("is not the key of"),
-        "{refused}"
+        rejected.contains("ERROR") && rejected.contains("is not the key of"),
+        "{rejected}"
     );
 
     std::fs::write(path("millrace.toml"), "\n").unwrap();
@@ -191,8 +191,8 @@ fn sighup_reloads_dynamic_settings_and_reports_static_ones() {
 
     std::fs::write(path("millrace.toml"), "num.partitions = many").unwrap();
     broker.signal(libc::SIGHUP);
-    let refused = broker.wait_for_log("nothing was changed");
-    assert!(refused.contains("num.partitions = `many`"), "{refused}");
+    let rejected = broker.wait_for_log("nothing was changed");
+    assert!(rejected.contains("num.partitions = `many`"), "{rejected}");
     TcpStream::connect(broker.kafka()).unwrap();
     assert_eq!(broker.terminate().code(), Some(0));
 }
@@ -313,9 +313,9 @@ fn the_wildcard_address_is_served_and_reported_as_ipv4() {
             .unwrap();
         let mut length = [0; 4];
         client.read_exact(&mut length).unwrap();
-        let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-        client.read_exact(&mut answer).unwrap();
-        let text = String::from_utf8_lossy(&answer);
+        let mut response = vec![0; u32::from_be_bytes(length) as usize];
+        client.read_exact(&mut response).unwrap();
+        let text = String::from_utf8_lossy(&response);
         assert!(
             text.contains(host) && !text.contains("ffff"),
             "{host} in {text:?}"

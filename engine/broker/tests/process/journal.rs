@@ -153,9 +153,9 @@ fn an_unreadable_journal_is_reported_and_prevents_startup() {
     assert!(start(directory.path(), 1).terminate().success());
     fs::create_dir_all(journal.parent().unwrap()).unwrap();
     fs::write(&journal, "no journal".repeat(10_000)).unwrap();
-    let mut refused = launcher(directory.path(), 1).spawn();
-    assert!(!refused.wait().success());
-    let stderr = refused.log();
+    let mut rejected = launcher(directory.path(), 1).spawn();
+    assert!(!rejected.wait().success());
+    let stderr = rejected.log();
     assert!(
         stderr.contains("journal/1000") && stderr.contains("move it away"),
         "{stderr}"

@@ -6,7 +6,7 @@ use millrace_kafka::ApiKey;
 use millrace_testkit::client::{Kafka, PRODUCE, batch, only, produce_request, records};
 use millrace_testkit::process::{BrokerProcess, Launcher};
 
-use crate::seccomp::refuse_io_uring;
+use crate::seccomp::reject_io_uring;
 
 fn start(data_dir: &Path, has_io_uring: bool) -> BrokerProcess {
     let mut launcher = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
@@ -15,7 +15,7 @@ fn start(data_dir: &Path, has_io_uring: bool) -> BrokerProcess {
         .ephemeral_ports()
         .args(["--cores", "2"]);
     if !has_io_uring {
-        launcher = launcher.configure(refuse_io_uring);
+        launcher = launcher.configure(reject_io_uring);
     }
     launcher.start()
 }

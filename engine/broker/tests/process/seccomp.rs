@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Makes the three io_uring system calls fail for `command`, as the default profiles of Docker and
 /// containerd do.
-pub(crate) fn refuse_io_uring(command: &mut Command) -> &mut Command {
+pub(crate) fn reject_io_uring(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec, the closure only makes two system calls on its own memory.
     unsafe { command.pre_exec(install) }
 }
@@ -17,7 +17,7 @@ fn install() -> io::Result<()> {
         libc::SYS_io_uring_enter,
         libc::SYS_io_uring_register,
     ];
-    let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
+    let reject = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
     let equal = |call: libc::c_long, then| {
         jump(
             libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
@@ -32,7 +32,7 @@ fn install() -> io::Result<()> {
         equal(enter, 2),
         equal(register, 1),
         jump(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
-        jump(libc::BPF_RET | libc::BPF_K, refuse, 0),
+        jump(libc::BPF_RET | libc::BPF_K, reject, 0),
     ];
     let program = libc::sock_fprog {
         len: filter.len() as u16,
@@ -46,7 +46,7 @@ fn install() -> io::Result<()> {
                 libc::SECCOMP_MODE_FILTER,
                 &raw const program,
             ),
-            refused => refused,
+            rejected => rejected,
         }
     };
     match outcome {

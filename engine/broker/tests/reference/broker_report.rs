@@ -22,7 +22,7 @@ pub(crate) fn broker() -> BrokerReport {
             under_replicated: 5,
             under_min_in_sync: 3,
             reassigning: 1,
-            led_here: 4,
+            led_locally: 4,
             disk_fault: Some(millrace_replication::cluster::DiskFault::Slow),
         }),
         metadata: Some(MetadataReport {

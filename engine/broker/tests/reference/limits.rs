@@ -37,7 +37,7 @@ partitions that a shard remembers | engine/servers/kafka/src/fetch/session.rs | 
 size of a client's metrics | engine/servers/kafka/src/telemetry/mod.rs | MAX_MESSAGE
 size of a native control | net/wire/src/lib.rs | MAX_MESSAGE_LEN
 streams of a native connection | engine/servers/native/src/allowance.rs | MAX_STREAMS
-bytes of a group id | engine/machines/groups/src/legal.rs | MAX_NAME_LEN
+bytes of a group id | engine/machines/groups/src/validation.rs | MAX_NAME_LEN
 bytes of a group id | engine/machines/transactions/src/request.rs | MAX_NAME_LEN
 topics of a share consumer | engine/machines/groups/src/share/mod.rs | MAX_SHARE_TOPICS
 bytes of a share group's id | engine/machines/groups/src/share/mod.rs | MAX_SHARE_GROUP_ID_LEN
@@ -64,7 +64,7 @@ users, clients and addresses | replication/src/cluster/access/mod.rs | MAX_QUOTA
 logins waiting | engine/operations/src/operations/logins.rs | MAX_WAITING_CHECKS
 rules that map certificates | engine/base/security/src/certificate/mapping.rs | MAX_RULES
 keys of a token issuer | engine/base/security/src/token/keys.rs | MAX_KEYS
-wrong HTTP passwords | engine/servers/http/src/http/sessions.rs | WRONG_A_MINUTE
+wrong HTTP passwords | engine/servers/http/src/http/sessions.rs | FAILURES_PER_MINUTE
 seconds that the doctor | engine/reports/doctor/src/lib.rs | MAX_SECONDS
 partitions of a broker that the doctor | engine/shard/src/shard/sample.rs | MAX_PARTITIONS
 size of `otlp.headers.file` | engine/servers/http/src/otlp/headers.rs | MAX_FILE_LEN
@@ -85,9 +85,9 @@ topics with traffic metrics on a broker | engine/shard/src/metrics/topics.rs | M
 steps of 30 s in the history | engine/reports/latency/src/history.rs | STEPS
 groups in a broker's lag sample | engine/operations/src/cluster_queries/lag.rs | MAX_GROUPS
 bytes of a sampled group's id | engine/operations/src/cluster_queries/lag.rs | MAX_NAME_LEN
-committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_A_SHARD
+committed offsets in the metrics | engine/operations/src/coordinator/groups/report.rs | MAX_OFFSETS_PER_SHARD
 groups with their lag | engine/operations/src/operations/progress.rs | MAX_GROUPS
-topics whose sizes | engine/operations/src/cluster_queries/answer.rs | MAX_TOPICS
+topics whose sizes | engine/operations/src/cluster_queries/handler.rs | MAX_TOPICS
 ranges of unfinished records | engine/machines/queues/src/share_partition/acquire.rs | MAX_RANGES
 record data in a ShareFetch | engine/operations/src/queues/fetch.rs | MAX_RESPONSE
 partitions with records in a ShareFetch | engine/operations/src/queues/fetch.rs | ROUND_PARTITIONS

@@ -34,10 +34,10 @@ fn the_metrics_page_is_current() {
 
 fn scrape() -> String {
     let shard = ShardMetrics::new(ShardId(0));
-    shard.refused(ErrorCode::CorruptMessage);
+    shard.rejected(ErrorCode::CorruptMessage);
     shard.kafka_request("Produce", Duration::ZERO);
     shard.login("PLAIN", true);
-    shard.refused_operation("topic");
+    shard.rejected_operation("topic");
     let mut snapshots = [shard.snapshot()];
     snapshots[0].topics = vec![("t".into(), Default::default())];
     let groups = GroupsReport {

@@ -95,7 +95,7 @@ fn example_in(format: Exposition) -> String {
     metrics[0].add(Counter::BytesIn, 123);
     metrics[1].add(Counter::BytesIn, 7);
     metrics[1].set(Gauge::OpenFiles, 9);
-    metrics[0].refused(ErrorCode::CorruptMessage);
+    metrics[0].rejected(ErrorCode::CorruptMessage);
     for nanos in [900, 1_500, 83_000, 95_000, 1_900_000_000, 30_000_000_000] {
         metrics[0].record(Stage::Device, TopicId([1; 16]), nanos);
     }
@@ -224,9 +224,9 @@ fn histograms_are_cumulative_and_end_in_their_count() {
         ("histogram", "seconds")
     );
     let device = |suffix: &str| -> Vec<(Labels, f64)> {
-        let wanted = format!("millrace_stage_duration_seconds{suffix}");
+        let expected = format!("millrace_stage_duration_seconds{suffix}");
         let samples = family.samples.iter().filter(|(name, labels, _)| {
-            *name == wanted && labels["shard"] == "0" && labels["stage"] == "device"
+            *name == expected && labels["shard"] == "0" && labels["stage"] == "device"
         });
         samples
             .map(|(_, labels, value)| (labels.clone(), *value))

@@ -146,7 +146,7 @@ pub struct DiskMetadataLog<D: Disk> {
     /// The hard state as of the last durable record.
     hard: HardState,
     /// The log offset of each entry after the snapshot, in index order.
-    places: VecDeque<(Index, Offset)>,
+    entry_offsets: VecDeque<(Index, Offset)>,
     now: fn() -> Timestamp,
 }
 
@@ -179,7 +179,7 @@ impl<D: Disk> DiskMetadataLog<D> {
             gathered: Vec::new(),
             gathered_bytes: 0,
             hard: HardState::default(),
-            places: VecDeque::new(),
+            entry_offsets: VecDeque::new(),
             now,
         };
         let mut recovered = Recovered::default();
@@ -212,9 +212,9 @@ impl<D: Disk> DiskMetadataLog<D> {
 
     /// Records an entry's offset, replacing the entries from its index on.
     fn place(&mut self, index: Index, offset: Offset) {
-        let kept = self.places.partition_point(|(at, _)| *at < index);
-        self.places.truncate(kept);
-        self.places.push_back((index, offset));
+        let kept = self.entry_offsets.partition_point(|(at, _)| *at < index);
+        self.entry_offsets.truncate(kept);
+        self.entry_offsets.push_back((index, offset));
     }
 
     async fn add(&mut self, record: Record) -> Result<(), MetadataLogError> {
@@ -274,9 +274,12 @@ impl<D: Disk> DiskMetadataLog<D> {
     async fn save(&mut self, write: &SnapshotWrite) -> Result<(), MetadataLogError> {
         let index = write.snapshot.meta.index;
         let end = self.log.durable_end();
-        let behind = self.places.partition_point(|(at, _)| *at <= index);
+        let behind = self.entry_offsets.partition_point(|(at, _)| *at <= index);
         let next = match write.tail {
-            LogTail::Keep => self.places.get(behind).map_or(end, |(_, offset)| *offset),
+            LogTail::Keep => self
+                .entry_offsets
+                .get(behind)
+                .map_or(end, |(_, offset)| *offset),
             LogTail::Discard => end,
         };
         let stored = StoredSnapshot {
@@ -285,8 +288,8 @@ impl<D: Disk> DiskMetadataLog<D> {
         };
         self.snapshot.save(next, &stored.to_bytes()).await?;
         match write.tail {
-            LogTail::Keep => drop(self.places.drain(..behind)),
-            LogTail::Discard => self.places.clear(),
+            LogTail::Keep => drop(self.entry_offsets.drain(..behind)),
+            LogTail::Discard => self.entry_offsets.clear(),
         }
         match self.log.set_log_start(next).await {
             Err(ChangeError::Disk(error)) if error.is_full() => Err(MetadataLogError::Full),

@@ -135,9 +135,14 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
 }
 
 /// The permitted states after a crash.
-type Possible = Rc<RefCell<Vec<Model>>>;
+type PermittedStates = Rc<RefCell<Vec<Model>>>;
 
-async fn live(disk: MemoryDisk, incarnation: u32, possible: Possible, mut random: fastrand::Rng) {
+async fn live(
+    disk: MemoryDisk,
+    incarnation: u32,
+    possible: PermittedStates,
+    mut random: fastrand::Rng,
+) {
     let (mut metadata_log, recovered) = open(disk, incarnation).await;
     let mut found = Model::seen(recovered);
     assert!(
@@ -166,7 +171,7 @@ fn a_crash_at_any_moment_leaves_the_first_parts_of_a_write() {
     for seed in 0..HISTORIES {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut disk = MemoryDisk::new(seed);
-        let possible: Possible = Rc::new(RefCell::new(vec![Model::default()]));
+        let possible: PermittedStates = Rc::new(RefCell::new(vec![Model::default()]));
         for incarnation in 1..=INCARNATIONS {
             disk.crash_after(random.u64(1..250));
             let tasks = LocalTasks::new(random.u64(..));
@@ -249,14 +254,14 @@ fn a_damaged_or_truncated_snapshot_is_rejected() {
     tasks.block_on(written).unwrap().unwrap();
     tasks.kill_all();
     disk.flip(&directory().join("snapshot"), 30, 3).unwrap();
-    let refused = tasks
+    let rejected = tasks
         .block_on(async move {
             let opened = DiskMetadataLog::open(disk, directory(), LeaderEpoch(2), passing).await;
             opened.err().unwrap().to_string()
         })
         .unwrap();
     assert!(
-        refused.contains("snapshot") && refused.contains("restore it"),
-        "{refused}"
+        rejected.contains("snapshot") && rejected.contains("restore it"),
+        "{rejected}"
     );
 }

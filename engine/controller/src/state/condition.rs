@@ -122,7 +122,7 @@ pub(crate) struct Monitor {
 #[derive(Debug)]
 pub(crate) struct Lapse {
     pub(crate) since: Timestamp,
-    pub(crate) answered_at: BTreeMap<BrokerId, Timestamp>,
+    pub(crate) responded_at: BTreeMap<BrokerId, Timestamp>,
     pub(crate) is_fenced: bool,
 }
 

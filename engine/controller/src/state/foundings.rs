@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, Timestamp};
-use millrace_replication::cluster::{Cluster, Command, Founding, FoundingClaim, MetadataSummary};
+use millrace_replication::cluster::{Cluster, Command, FoundingClaim, FoundingId, MetadataSummary};
 use millrace_replication::quorum::{Entry, Index, Payload};
 
 use super::later;
@@ -42,11 +42,11 @@ pub(crate) struct Survey {
 
 /// Tracks the founding ID of this broker and those of its peers.
 #[derive(Debug)]
-pub(crate) struct Foundings {
+pub(crate) struct FoundingIds {
     /// The founding ID in this node's log and its index, whether committed or not.
-    pub(crate) logged: Option<(Index, Founding)>,
+    pub(crate) logged: Option<(Index, FoundingId)>,
     /// The applied founding ID.
-    pub(crate) committed: Option<Founding>,
+    pub(crate) committed: Option<FoundingId>,
     /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
     /// log is not known to be committed, and until it is, this node would accept messages from a
     /// foreign quorum.
@@ -55,23 +55,23 @@ pub(crate) struct Foundings {
     pub(crate) calls: BTreeMap<u64, BrokerId>,
     pub(crate) surveys: Vec<Survey>,
     /// Time of the next check for due comparisons.
-    pub(crate) look_at: Timestamp,
+    pub(crate) next_check_at: Timestamp,
     /// Time at which initial voters stop looking for an existing cluster.
     pub(crate) found_at: Timestamp,
 }
 
-impl Foundings {
+impl FoundingIds {
     /// Creates the state from the recovered snapshot `cluster` and the log entries after it.
     pub(crate) fn new(cluster: &Cluster, entries: &[Entry], now: Timestamp) -> Self {
-        let committed = cluster.founding();
+        let committed = cluster.founding_id();
         let mut new = Self {
-            logged: committed.map(|founding| (cluster.applied(), founding)),
+            logged: committed.map(|founding_id| (cluster.applied(), founding_id)),
             committed,
             is_kept: committed.is_some(),
             others: BTreeMap::new(),
             calls: BTreeMap::new(),
             surveys: Vec::new(),
-            look_at: now,
+            next_check_at: now,
             found_at: later(now, FOUNDERS_WAIT_MS),
         };
         new.log(entries);
@@ -89,8 +89,8 @@ impl Foundings {
                 continue;
             };
             let named = Command::from_bytes(bytes).ok();
-            if let Some(Some(founding)) = named.and_then(|it| it.named_founding()) {
-                self.logged = Some((entry.index, founding));
+            if let Some(Some(founding_id)) = named.and_then(|it| it.named_founding()) {
+                self.logged = Some((entry.index, founding_id));
             }
         }
     }
@@ -98,7 +98,9 @@ impl Foundings {
     /// Returns the founding ID that this broker claims.
     pub(crate) fn claim(&self) -> FoundingClaim {
         FoundingClaim {
-            founding: self.committed.or(self.logged.map(|(_, founding)| founding)),
+            founding: self
+                .committed
+                .or(self.logged.map(|(_, founding_id)| founding_id)),
             is_committed: self.committed.is_some(),
         }
     }

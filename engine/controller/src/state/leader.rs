@@ -5,7 +5,7 @@ use millrace_replication::quorum::{Index, Term};
 
 /// The leader's state for one term.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) term: Term,
     /// Whether all entries of earlier terms are applied.
     pub(crate) ready: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Leading {
     pub(crate) defaults_proposed: bool,
 }
 
-impl Leading {
+impl LeaderState {
     pub(crate) fn new(term: Term) -> Self {
         Self {
             term,

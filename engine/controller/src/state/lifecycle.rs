@@ -37,9 +37,9 @@ pub(crate) struct Lifecycle {
     /// How many of the latest of those happened while the quorum leader was reaching this broker.
     pub(crate) unseen_in_contact: u32,
     /// The last registration error that was logged, to avoid repeating it.
-    pub(crate) complaint: Option<ErrorCode>,
+    pub(crate) last_error: Option<ErrorCode>,
     /// Number of consecutive rejected registrations.
-    pub(crate) refusals: u32,
+    pub(crate) rejections: u32,
 }
 
 #[derive(Debug)]
@@ -72,8 +72,8 @@ impl Lifecycle {
             unregistered: None,
             unseen_registrations: 0,
             unseen_in_contact: 0,
-            complaint: None,
-            refusals: 0,
+            last_error: None,
+            rejections: 0,
         }
     }
 }

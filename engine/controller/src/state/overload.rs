@@ -30,8 +30,8 @@ impl Overload {
         if delay_ms >= MIN_DELAY_MS {
             let before = self.grace_ms(due);
             let needed = delay_ms.saturating_mul(DELAYS_PER_EXCHANGE);
-            let most = MAX_GRACE_MS.min(before + MAX_STEP_MS);
-            self.raised = Some((now, needed.clamp(before, most)));
+            let max = MAX_GRACE_MS.min(before + MAX_STEP_MS);
+            self.raised = Some((now, needed.clamp(before, max)));
         }
     }
 

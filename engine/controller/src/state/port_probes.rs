@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, Timestamp};
 pub(crate) struct PortProbes {
     pub(crate) at: Timestamp,
     /// The brokers being probed, with at most one probe each.
-    pub(crate) under_way: BTreeSet<BrokerId>,
+    pub(crate) in_flight: BTreeSet<BrokerId>,
     /// The brokers whose last probe found them gone, so that each exit is logged once.
     pub(crate) gone: BTreeSet<BrokerId>,
 }
@@ -18,7 +18,7 @@ impl PortProbes {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
             at: now,
-            under_way: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
             gone: BTreeSet::new(),
         }
     }

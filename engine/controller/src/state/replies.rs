@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use millrace_model::BrokerId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{CommandResult, MetadataSummary};
 use millrace_replication::quorum::QuorumReport;
 
-pub(crate) type Outcome = Result<CommandResult, Refusal>;
+pub(crate) type Outcome = Result<CommandResult, Rejection>;
 pub(crate) type Reply = flume::Sender<Outcome>;
-pub(crate) type PeerReply = flume::Sender<Result<Bytes, Refusal>>;
-pub(crate) type ReportReply = flume::Sender<Result<QuorumReport, Refusal>>;
+pub(crate) type PeerReply = flume::Sender<Result<Bytes, Rejection>>;
+pub(crate) type ReportReply = flume::Sender<Result<QuorumReport, Rejection>>;
 
 /// The metadata summaries returned to a client, starting with this broker's.
 pub(crate) type Copies = Vec<(BrokerId, Option<MetadataSummary>)>;
-pub(crate) type CopiesReply = flume::Sender<Result<Copies, Refusal>>;
+pub(crate) type CopiesReply = flume::Sender<Result<Copies, Rejection>>;
 
 /// Reply channels by call ID.
-pub(crate) type Inquiries = BTreeMap<u64, ReportReply>;
+pub(crate) type StatusRequests = BTreeMap<u64, ReportReply>;

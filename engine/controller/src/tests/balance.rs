@@ -49,15 +49,15 @@ fn a_broker_is_emptied_as_fast_as_its_replicas_are_copied() {
     join(&mut world, 4, &[1]);
     until_all_serve(&world);
     let (at, leaving) = (BrokerId(1), BrokerId(4));
-    let made = request(&world, at, create("orders", 1, PARTITIONS, 3));
-    assert_eq!(made, Ok(CommandResult::Done));
+    let created = request(&world, at, create("orders", 1, PARTITIONS, 3));
+    assert_eq!(created, Ok(CommandResult::Done));
     let share = held(&image(&world, at), leaving);
     assert!(share >= 40, "{share} replicas are nothing to speak of");
     decommission(&world, at, leaving.0);
     let started_at = world.now();
     while held(&image(&world, at), leaving) > 0 {
-        let took = world.now() - started_at;
-        assert!(took < 15_000, "{took} ms");
+        let elapsed = world.now() - started_at;
+        assert!(elapsed < 15_000, "{elapsed} ms");
         world.pass(50);
         finish_copies(&world, at);
     }

@@ -64,8 +64,8 @@ pub(super) fn request(
     request: ClusterRequest,
 ) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
-    let answer = world.run_to_completion(async move { client.request(request).await });
-    answer.map_err(|refusal| refusal.code)
+    let response = world.run_to_completion(async move { client.request(request).await });
+    response.map_err(|rejection| rejection.code)
 }
 
 pub(super) fn image(world: &World, at: BrokerId) -> Cluster {
@@ -224,8 +224,8 @@ fn a_dead_leader_is_replaced_and_fenced() {
         world.until("nothing is led by the dead", |world| {
             !leaders(&image(world, at)).contains(&Some(dead))
         });
-        let took = world.now() - started_at;
-        assert!(took < 4_000, "{took} ms of virtual time, seed {seed}");
+        let elapsed = world.now() - started_at;
+        assert!(elapsed < 4_000, "{elapsed} ms of virtual time, seed {seed}");
         assert_eq!(
             image(&world, at).broker(dead).unwrap().state,
             BrokerState::Fenced
@@ -322,12 +322,12 @@ fn a_change_outlives_the_leader_that_received_it() {
         let dies = leader(&world);
         let at = other_than(&world, dies);
         let client = world.nodes[&at].client.clone();
-        let answer = world.begin(async move { client.request(create("orders", 1, 3, 3)).await });
+        let response = world.begin(async move { client.request(create("orders", 1, 3, 3)).await });
         world.pass(i64::try_from(seed % 10).unwrap());
         world.kill(dies);
-        world.until("an answer", |_| answer.borrow().is_some());
+        world.until("an answer", |_| response.borrow().is_some());
         assert_eq!(
-            answer.take().unwrap(),
+            response.take().unwrap(),
             Ok(CommandResult::Done),
             "seed {seed}"
         );
@@ -384,8 +384,8 @@ fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
         until_all_agree(&world);
         let started_at = world.now();
         world.stop(stops);
-        let took = world.now() - started_at;
-        assert!(took < 500, "{took} ms of virtual time");
+        let elapsed = world.now() - started_at;
+        assert!(elapsed < 500, "{elapsed} ms of virtual time");
         let at = other_than(&world, stops);
         // The third broker learns of the commit with the next message.
         world.pass(10);
@@ -393,8 +393,8 @@ fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
         // The quorum must not have to wait for an election.
         let started_at = world.now();
         request(&world, at, create("more", 2, 3, 2)).unwrap();
-        let took = world.now() - started_at;
-        assert!(took < 300, "{took} ms of virtual time");
+        let elapsed = world.now() - started_at;
+        assert!(elapsed < 300, "{elapsed} ms of virtual time");
         world.start(stops);
         until_all_serve(&world);
         let in_sync = sync_all(&world);
@@ -416,8 +416,8 @@ fn an_added_broker_catches_up_and_serves() {
     world.add(added);
     world.start(added);
     until_all_serve(&world);
-    let answer = request(&world, added, create("wide", 2, 4, 4));
-    assert_eq!(answer, Ok(CommandResult::Done));
+    let response = request(&world, added, create("wide", 2, 4, 4));
+    assert_eq!(response, Ok(CommandResult::Done));
     until_all_agree(&world);
     // The learner keeps replicating after its own restart and after the leader is killed.
     let dead = leader(&world);
@@ -483,9 +483,9 @@ fn sync_all(world: &World) -> usize {
             partitions,
         };
         let client = node.client.clone();
-        let answer = world.run_to_completion(async move { client.propose(command).await });
-        let Ok(CommandResult::Partitions(outcomes)) = answer else {
-            panic!("{answer:?}");
+        let response = world.run_to_completion(async move { client.propose(command).await });
+        let Ok(CommandResult::Partitions(outcomes)) = response else {
+            panic!("{response:?}");
         };
         let is_done = |it: &&PartitionOutcome| it.code == ErrorCode::None;
         changed += outcomes.iter().filter(is_done).count();
@@ -517,12 +517,12 @@ fn a_peer_with_a_false_identity_changes_nothing() {
         };
         let client = client.clone();
         let bytes = request.to_bytes().into();
-        let answer = world
+        let response = world
             .run_to_completion(async move { client.serve(liar, bytes).await })
             .unwrap();
-        let answer = millrace_replication::cluster::PeerAnswer::from_bytes(&answer).unwrap();
-        let millrace_replication::cluster::PeerAnswer::Outcome { outcome, .. } = answer else {
-            panic!("{answer:?}");
+        let response = millrace_replication::cluster::PeerResponse::from_bytes(&response).unwrap();
+        let millrace_replication::cluster::PeerResponse::Outcome { outcome, .. } = response else {
+            panic!("{response:?}");
         };
         assert_eq!(
             outcome.unwrap_err().code,
@@ -548,7 +548,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
     let at = other_than(&world, full);
     let disk = world.disks[&full].clone();
     disk.set_capacity(Some(disk.allocated()));
-    let mut made = 0;
+    let mut created = 0;
     for id in 1..=250 {
         // Large enough to use up the preallocated space quickly.
         let assignments = vec![vec![at]; 3_000];
@@ -559,7 +559,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
             overrides: Vec::new(),
         };
         let client = world.nodes[&at].client.clone();
-        made += usize::from(
+        created += usize::from(
             world
                 .run_to_completion(async move { client.request(request).await })
                 .is_ok(),
@@ -569,7 +569,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
         }
         world.pass(50);
     }
-    assert_ne!(leader(&world), full, "after {made} topics");
+    assert_ne!(leader(&world), full, "after {created} topics");
     assert_eq!(
         request(&world, at, create("small", 251, 1, 2)),
         Ok(CommandResult::Done)
@@ -595,7 +595,7 @@ fn acknowledged_changes_are_never_lost() {
     for seed in seeds() {
         let mut world = started(seed);
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut answered: Vec<String> = Vec::new();
+        let mut responded: Vec<String> = Vec::new();
         for round in 0..12_u8 {
             let victim = BrokerId(random.u32(1..=COUNT));
             let client = {
@@ -605,7 +605,7 @@ fn acknowledged_changes_are_never_lost() {
             };
             let name = format!("topic-{round}");
             let topic_name = name.clone();
-            let answer = world
+            let response = world
                 .begin(async move { client.request(create(&topic_name, round + 1, 2, 2)).await });
             world.pass(random.i64(0..30));
             match random.u8(0..3) {
@@ -614,8 +614,8 @@ fn acknowledged_changes_are_never_lost() {
                 _ => {}
             }
             world.pass(random.i64(0..3_000));
-            if let Some(Ok(_)) = answer.take() {
-                answered.push(name);
+            if let Some(Ok(_)) = response.take() {
+                responded.push(name);
             }
             world.heal();
             if !world.nodes.contains_key(&victim) {
@@ -624,13 +624,13 @@ fn acknowledged_changes_are_never_lost() {
             until_all_serve(&world);
         }
         until_all_agree(&world);
-        for name in &answered {
+        for name in &responded {
             assert!(
                 image(&world, BrokerId(1)).topic_named(name).is_some(),
                 "seed {seed}: {name}"
             );
         }
-        answered_in_all += answered.len();
+        answered_in_all += responded.len();
     }
     assert!(answered_in_all > 60, "changes are made: {answered_in_all}");
 }

@@ -1,15 +1,15 @@
 //! Tests two clusters that share an id, and clusters created before foundings were recorded.
 
 use millrace_model::BrokerId;
-use millrace_replication::cluster::{CommandResult, Founding};
+use millrace_replication::cluster::{CommandResult, FoundingId};
 
 use super::cluster::{image, request, until_all_agree, until_all_serve};
 use super::world::{World, create};
 
 const SEEDS: std::ops::Range<u64> = 0..8;
 
-fn founding(world: &World, at: u32) -> Option<Founding> {
-    image(world, BrokerId(at)).founding()
+fn founding_id(world: &World, at: u32) -> Option<FoundingId> {
+    image(world, BrokerId(at)).founding_id()
 }
 
 fn has_orders(world: &World, at: u32) -> bool {
@@ -25,8 +25,8 @@ fn grown(seed: u64) -> World {
     let mut world = World::new(seed, 3);
     (1..=3).for_each(|id| world.configure(BrokerId(id), &[1]));
     start(&mut world, [1]);
-    let made = request(&world, BrokerId(1), create("orders", 1, 2, 1));
-    assert_eq!(made, Ok(CommandResult::Done));
+    let created = request(&world, BrokerId(1), create("orders", 1, 2, 1));
+    assert_eq!(created, Ok(CommandResult::Done));
     world
 }
 
@@ -62,19 +62,19 @@ fn two_clusters_under_one_id_are_kept_apart() {
             world.pass(8_000);
             assert!(has_orders(&world, 1), "{seed} {round}: nothing is lost");
             assert!(!has_orders(&world, 2) && !has_orders(&world, 3));
-            assert_ne!(founding(&world, 1), founding(&world, 2));
-            assert_eq!(founding(&world, 2), founding(&world, 3));
+            assert_ne!(founding_id(&world, 1), founding_id(&world, 2));
+            assert_eq!(founding_id(&world, 2), founding_id(&world, 3));
             assert_eq!(
                 image(&world, BrokerId(1)).brokers().len(),
                 1,
                 "nobody joins"
             );
-            let made = request(
+            let created = request(
                 &world,
                 BrokerId(1),
                 create(&format!("t{round}"), 9 + round, 1, 1),
             );
-            assert_eq!(made, Ok(CommandResult::Done), "each goes on");
+            assert_eq!(created, Ok(CommandResult::Done), "each goes on");
             world.stop(BrokerId(order[round as usize]));
             start(&mut world, [order[round as usize]]);
         }
@@ -96,7 +96,7 @@ fn initial_voters_join_an_existing_cluster() {
         until_all_serve(&world);
         until_all_agree(&world);
         assert!(has_orders(&world, 3), "{seed}");
-        assert_eq!(founding(&world, 3), founding(&world, 1));
+        assert_eq!(founding_id(&world, 3), founding_id(&world, 1));
     }
 }
 
@@ -106,13 +106,16 @@ fn disk_loss_on_the_first_broker_does_not_affect_the_others() {
         let mut world = grown(seed);
         start(&mut world, [2, 3]);
         until_all_serve(&world);
-        let before = founding(&world, 2);
+        let before = founding_id(&world, 2);
         world.wipe(BrokerId(1));
         start(&mut world, [1]);
         world.pass(20_000);
         assert!(has_orders(&world, 2) && has_orders(&world, 3), "{seed}");
-        assert_eq!((founding(&world, 2), founding(&world, 3)), (before, before));
-        assert_ne!(founding(&world, 1), before);
+        assert_eq!(
+            (founding_id(&world, 2), founding_id(&world, 3)),
+            (before, before)
+        );
+        assert_ne!(founding_id(&world, 1), before);
     }
 }
 
@@ -131,15 +134,15 @@ fn an_older_cluster_gets_a_founding_id_after_a_full_upgrade() {
             start(&mut world, [id]);
             until_all_serve(&world);
             let name = format!("t{id}");
-            let made = request(&world, BrokerId(id), create(&name, 20 + id as u8, 2, 3));
+            let created = request(&world, BrokerId(id), create(&name, 20 + id as u8, 2, 3));
             assert_eq!(
-                made,
+                created,
                 Ok(CommandResult::Done),
                 "{seed}: it goes on meanwhile"
             );
         }
         world.until("the founding is known", |world| {
-            (1..=3).all(|id| founding(world, id).is_some())
+            (1..=3).all(|id| founding_id(world, id).is_some())
         });
         until_all_agree(&world);
     }

@@ -7,18 +7,18 @@ use super::cluster::{image, leader, other_than, request, started, until_all_serv
 use super::world::{World, create};
 
 /// Submits all requests before any completes.
-fn together(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec<ErrorCode> {
+fn submit_all(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec<ErrorCode> {
     let begin = |request| {
         let client = world.nodes[&at].client.clone();
         world.begin(async move { client.request(request).await })
     };
-    let answers: Vec<_> = requests.into_iter().map(begin).collect();
+    let responses: Vec<_> = requests.into_iter().map(begin).collect();
     world.until("all are answered", |_| {
-        answers.iter().all(|it| it.borrow().is_some())
+        responses.iter().all(|it| it.borrow().is_some())
     });
-    let answers = answers.iter().map(|it| it.take().unwrap());
-    answers
-        .map(|it| it.map_or_else(|refusal| refusal.code, |_| ErrorCode::None))
+    let responses = responses.iter().map(|it| it.take().unwrap());
+    responses
+        .map(|it| it.map_or_else(|rejection| rejection.code, |_| ErrorCode::None))
         .collect()
 }
 
@@ -29,7 +29,7 @@ fn topics_that_are_created_together_are_spread_and_share_their_commits() {
     let images = world.nodes[&at].images.borrow().len();
     let requests = (1..=240).map(|id| create(&format!("t{id}"), id, 1, 1));
     assert_eq!(
-        together(&world, at, requests.collect()),
+        submit_all(&world, at, requests.collect()),
         [ErrorCode::None; 240]
     );
     assert!(world.nodes[&at].images.borrow().len() <= images + 10);
@@ -48,7 +48,7 @@ fn one_of_two_conflicting_concurrent_topics_is_rejected() {
         (["c", "c"], 3, ErrorCode::TopicAlreadyExists),
     ] {
         let requests = vec![create(names[0], id, 1, 1), create(names[1], id + 1, 1, 1)];
-        let codes = together(&world, at, requests);
+        let codes = submit_all(&world, at, requests);
         assert!(
             codes.contains(&ErrorCode::None) && codes.contains(&code),
             "{codes:?}"
@@ -101,7 +101,7 @@ fn the_level_stays_while_a_voter_has_never_registered() {
     world.start(BrokerId(1));
     world.start(BrokerId(2));
     until_all_serve(&world);
-    let refused = request(&world, BrokerId(1), create("large", 1, 10_001, 1));
-    assert_eq!(refused, Err(ErrorCode::InvalidPartitions));
+    let rejected = request(&world, BrokerId(1), create("large", 1, 10_001, 1));
+    assert_eq!(rejected, Err(ErrorCode::InvalidPartitions));
     assert_eq!(image(&world, BrokerId(1)).feature_level(), FOUNDING_LEVEL);
 }

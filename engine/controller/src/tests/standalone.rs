@@ -39,19 +39,19 @@ fn a_change_is_published_before_its_response() {
     world.start(ME);
     let client = world.nodes[&ME].client.clone();
     let images = world.nodes[&ME].images.clone();
-    let answer = world.run_to_completion(async move {
-        let answer = client.request(create("orders", 1, 3, 1)).await;
+    let response = world.run_to_completion(async move {
+        let response = client.request(create("orders", 1, 3, 1)).await;
         assert_eq!(images.borrow().len(), 2, "the first image, and the topic's");
-        answer
+        response
     });
-    assert_eq!(answer, Ok(CommandResult::Done));
+    assert_eq!(response, Ok(CommandResult::Done));
     let image = world.nodes[&ME].image();
     assert_eq!(image.changes, [Changed::TopicCreated(TopicId([1; 16]))]);
     assert!(leads_everything(&image.cluster));
     let client = world.nodes[&ME].client.clone();
-    let refusal =
+    let rejection =
         world.run_to_completion(async move { client.request(create("orders", 2, 3, 1)).await });
-    assert_eq!(refusal.unwrap_err().code, ErrorCode::TopicAlreadyExists);
+    assert_eq!(rejection.unwrap_err().code, ErrorCode::TopicAlreadyExists);
     assert_eq!(world.nodes[&ME].images.borrow().len(), 2);
 }
 
@@ -135,7 +135,7 @@ fn a_full_disk_rejects_changes_until_there_is_space() {
     let client = world.nodes[&ME].client.clone();
     let caller = client.clone();
     // The log has preallocated space. Writes fail only after it is used up.
-    let refusal = world.run_to_completion(async move {
+    let rejection = world.run_to_completion(async move {
         for id in 1..=255 {
             let name = format!("{}{id}", "x".repeat(200));
             let request = ClusterRequest::CreateTopic {
@@ -146,18 +146,18 @@ fn a_full_disk_rejects_changes_until_there_is_space() {
                 overrides: Vec::new(),
                 internal: false,
             };
-            if let Err(refusal) = caller.request(request).await {
-                return refusal;
+            if let Err(rejection) = caller.request(request).await {
+                return rejection;
             }
         }
         panic!("the disk is never full");
     });
     assert!(
         matches!(
-            refusal.code,
+            rejection.code,
             ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut
         ),
-        "{refusal}"
+        "{rejection}"
     );
     disk.set_capacity(None);
     world.pass(1_000);
@@ -173,11 +173,14 @@ fn other_io_errors_block_changes_until_a_restart() {
     world.disks[&ME].fail(memory::Operation::Write, 0);
     for _ in 0..2 {
         let client = world.nodes[&ME].client.clone();
-        let refusal =
+        let rejection =
             world.run_to_completion(async move { client.request(create("orders", 1, 1, 1)).await });
-        let refusal = refusal.unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::KafkaStorageError);
-        assert!(refusal.message.contains("restart the broker"), "{refusal}");
+        let rejection = rejection.unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::KafkaStorageError);
+        assert!(
+            rejection.message.contains("restart the broker"),
+            "{rejection}"
+        );
     }
     let client = world.nodes[&ME].client.clone();
     let status = world
@@ -199,21 +202,21 @@ fn a_directory_of_another_cluster_or_quorum_is_rejected() {
     world.kill(ME);
     let mut identity = world.identity(ME);
     identity.cluster = ClusterId([8; 16]);
-    let refused = world.open_as(identity).unwrap().err().unwrap();
+    let rejected = world.open_as(identity).unwrap().err().unwrap();
     assert!(
         matches!(
-            refused,
+            rejected,
             ControllerError::Refused(_) | ControllerError::Cluster { .. }
         ),
-        "{refused}"
+        "{rejected}"
     );
     let mut identity = world.identity(ME);
     identity.voters = vec![ME, BrokerId(2), BrokerId(3)];
     identity.has_peers = true;
-    let refused = world.open_as(identity).unwrap().err().unwrap();
+    let rejected = world.open_as(identity).unwrap().err().unwrap();
     assert!(
-        matches!(refused, ControllerError::Founders { .. }),
-        "{refused}"
+        matches!(rejected, ControllerError::Founders { .. }),
+        "{rejected}"
     );
 }
 
@@ -265,8 +268,11 @@ fn metadata_from_before_the_first_release_is_rejected() {
     let making = async move { disk.create_dir_all(&metadata().join("logs")).await };
     LocalTasks::new(0).block_on(making).unwrap().unwrap();
     for _ in 0..2 {
-        let refused = world.open(ME).unwrap().err().unwrap();
-        assert!(matches!(refused, ControllerError::Unreleased), "{refused}");
+        let rejected = world.open(ME).unwrap().err().unwrap();
+        assert!(
+            matches!(rejected, ControllerError::Unreleased),
+            "{rejected}"
+        );
     }
 }
 

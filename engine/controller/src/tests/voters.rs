@@ -46,8 +46,8 @@ fn until_they_vote(world: &World, at: BrokerId, voters: &[u32]) {
 
 fn change(world: &World, at: BrokerId, change: VoterChange) -> Result<CommandResult, ErrorCode> {
     let client = world.nodes[&at].client.clone();
-    let answer = world.run_to_completion(async move { client.change_voters(change).await });
-    answer.map_err(|refusal| refusal.code)
+    let response = world.run_to_completion(async move { client.change_voters(change).await });
+    response.map_err(|rejection| rejection.code)
 }
 
 pub(super) fn propose(world: &World, at: BrokerId, command: Command) {
@@ -114,9 +114,9 @@ fn a_former_standalone_broker_does_not_bootstrap_another_quorum() {
     world.start(ONE);
     world.kill(ONE);
     world.configure(ONE, &[1, 2, 3]);
-    let refused = world.open(ONE).unwrap().err().unwrap();
-    assert!(refused.to_string().contains("1@HOST:PORT"), "{refused}");
-    assert!(matches!(refused, ControllerError::Founders { .. }));
+    let rejected = world.open(ONE).unwrap().err().unwrap();
+    assert!(rejected.to_string().contains("1@HOST:PORT"), "{rejected}");
+    assert!(matches!(rejected, ControllerError::Founders { .. }));
 }
 
 #[test]
@@ -130,10 +130,10 @@ fn a_cluster_member_does_not_start_standalone() {
     let mut identity = world.identity(ONE);
     identity.voters.clear();
     identity.has_peers = false;
-    let refused = world.open_as(identity).unwrap().err().unwrap();
+    let rejected = world.open_as(identity).unwrap().err().unwrap();
     assert!(
-        matches!(&refused, ControllerError::Others { others } if *others == [2]),
-        "{refused}"
+        matches!(&rejected, ControllerError::Others { others } if *others == [2]),
+        "{rejected}"
     );
 }
 
@@ -278,8 +278,8 @@ fn voters_can_be_changed_through_any_broker() {
         );
     }
     until_they_vote(&world, BrokerId(4), &[1, 2, 3, 4]);
-    let refused = change(&world, BrokerId(4), VoterChange::Add(BrokerId(9)));
-    assert_eq!(refused, Err(ErrorCode::BrokerIdNotRegistered));
+    let rejected = change(&world, BrokerId(4), VoterChange::Add(BrokerId(9)));
+    assert_eq!(rejected, Err(ErrorCode::BrokerIdNotRegistered));
     // The leader resigns first.
     let leads = leader(&world);
     assert_eq!(
@@ -300,8 +300,8 @@ fn a_change_that_would_lose_the_majority_is_rejected() {
     world.kill(dead);
     world.pass(1_500);
     let alive = other_than(&world, leads);
-    let refused = change(&world, leads, VoterChange::Remove(alive));
-    assert_eq!(refused, Err(ErrorCode::PolicyViolation));
+    let rejected = change(&world, leads, VoterChange::Remove(alive));
+    assert_eq!(rejected, Err(ErrorCode::PolicyViolation));
     assert_eq!(
         change(&world, alive, VoterChange::Remove(dead)),
         Ok(CommandResult::Done)

@@ -18,7 +18,7 @@ use millrace_replication::cluster::{
     ClusterRequest, Endpoint, FoundingClaim, LeaseSettings, PeerAddress, PeerRequest, VoterSettings,
 };
 use millrace_replication::quorum::QuorumSettings;
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
@@ -61,7 +61,7 @@ impl Time for VirtualTime {
         let clock = &self.0;
         let due = clock.now.get() + i64::try_from(duration.as_millis()).unwrap();
         let id = clock.next.replace(clock.next.get() + 1);
-        let _forgets = Forgets(clock, (due, id));
+        let _forgets = CancelOnDrop(clock, (due, id));
         poll_fn(|cx| {
             if clock.now.get() >= due {
                 return Poll::Ready(());
@@ -77,9 +77,9 @@ impl Time for VirtualTime {
 }
 
 /// Cancels a timer on drop.
-struct Forgets<'a>(&'a Clock, (i64, u64));
+struct CancelOnDrop<'a>(&'a Clock, (i64, u64));
 
-impl Drop for Forgets<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         self.0.waiting.borrow_mut().remove(&self.1);
     }
@@ -133,31 +133,31 @@ impl PeerTransport for Line {
         self.claim.set(claim);
     }
 
-    fn meet(&self, brokers: &[PeerAddress]) {
+    fn add_addresses(&self, brokers: &[PeerAddress]) {
         let mut unknown_addresses = self.network.unknown_addresses.borrow_mut();
         for met in brokers {
             unknown_addresses.remove(&(self.from, met.broker));
         }
     }
 
-    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
-        let lost = || Refusal::new(ErrorCode::UnknownServerError, "the line is cut");
+    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
+        let lost = || Rejection::new(ErrorCode::UnknownServerError, "the line is cut");
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
         let compares = matches!(
             PeerRequest::from_bytes(&request),
             Ok(PeerRequest::Compare(_) | PeerRequest::Load)
         );
         if compares && is_earlier(to) {
-            return Err(Refusal::new(ErrorCode::InvalidRequest, "damaged"));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, "damaged"));
         }
         if compares && is_earlier(self.from) {
             return Err(lost());
         }
         let client = self.network.reach(self.from, to).ok_or_else(lost)?;
-        let answer = client.serve(self.from, request).await;
+        let response = client.serve(self.from, request).await;
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
         self.network.reach(self.from, to).ok_or_else(lost)?;
-        answer
+        response
     }
 
     async fn is_gone(&self, broker: BrokerId) -> bool {
@@ -358,7 +358,7 @@ impl World {
     /// Shuts the broker down cleanly.
     pub(super) fn stop(&mut self, id: BrokerId) {
         let client = self.nodes[&id].client.clone();
-        self.run_to_completion(async move { client.prepare_to_stop().await });
+        self.run_to_completion(async move { client.prepare_shutdown().await });
         let broker_epoch = self.nodes[&id].image().broker_epoch;
         self.kill(id);
         self.clean
@@ -431,13 +431,13 @@ impl World {
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> Rc<RefCell<Option<T>>> {
-        let answer = Rc::new(RefCell::new(None));
-        let into = Rc::clone(&answer);
+        let response = Rc::new(RefCell::new(None));
+        let into = Rc::clone(&response);
         self.wire.spawn(async move {
             let value = future.await;
             *into.borrow_mut() = Some(value);
         });
-        answer
+        response
     }
 
     /// Runs a future to completion alongside the brokers.
@@ -445,9 +445,9 @@ impl World {
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> T {
-        let answer = self.begin(future);
-        self.until("an answer", |_| answer.borrow().is_some());
-        answer.take().unwrap()
+        let response = self.begin(future);
+        self.until("an answer", |_| response.borrow().is_some());
+        response.take().unwrap()
     }
 
     /// Runs all ready tasks, then advances the clock to the next timer.

@@ -14,7 +14,7 @@ use crate::runs::Runs;
 use crate::{Checkpoint, Cursor, Delivery, Key, Page, Run, SortedSpill, Spill, WaitingRecord};
 
 /// Maximum number of pages that are read concurrently.
-const PAGES_AT_A_TIME: usize = 32;
+const MAX_CONCURRENT_PAGES: usize = 32;
 
 /// The waiting records of one partition, in the order of delivery.
 #[derive(Debug)]
@@ -195,7 +195,7 @@ impl Schedule {
             bytes += run.mean_page_bytes();
             fits && (run.head.due <= now || self.cursor.contains(run.head))
         };
-        let first = self.runs.iter().take(PAGES_AT_A_TIME);
+        let first = self.runs.iter().take(MAX_CONCURRENT_PAGES);
         let unread = first.filter(|it| it.page.is_none()).map(|it| it.run);
         unread.take_while(is_wanted).collect()
     }

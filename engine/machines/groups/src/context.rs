@@ -2,12 +2,12 @@
 
 use millrace_model::{ErrorCode, Timestamp};
 
-use crate::consumer::Moment;
+use crate::consumer::RequestContext;
 use crate::pending::Producer;
 use crate::{Failure, GroupRecord, GroupSettings, Response, Ticket, TopicsImage};
 
 /// A group's context for one step. The coordinator appends `records` as one write, and releases
-/// `answers` once that write and all earlier ones of the group are durable.
+/// `responses` once that write and all earlier ones of the group are durable.
 pub(crate) struct GroupContext<'a> {
     pub(crate) now: Timestamp,
     pub(crate) settings: &'a GroupSettings,
@@ -16,13 +16,13 @@ pub(crate) struct GroupContext<'a> {
     pub(crate) records: Vec<GroupRecord>,
     /// The producer whose transaction the records belong to, if any.
     pub(crate) transaction: Option<Producer>,
-    pub(crate) answers: Vec<(Ticket, Response)>,
+    pub(crate) responses: Vec<(Ticket, Response)>,
 }
 
 impl<'a> GroupContext<'a> {
     /// Returns the context for a consumer-protocol group.
-    pub(crate) const fn moment(&self) -> Moment<'a> {
-        Moment {
+    pub(crate) const fn moment(&self) -> RequestContext<'a> {
+        RequestContext {
             now: self.now,
             topics: self.topics,
             settings: self.settings,
@@ -30,7 +30,7 @@ impl<'a> GroupContext<'a> {
     }
 
     /// Queues the response or failure of a request, and its records.
-    pub(crate) fn answer_with_records(
+    pub(crate) fn respond_with_records(
         &mut self,
         ticket: Ticket,
         outcome: Result<(Response, Vec<GroupRecord>), Failure>,
@@ -38,18 +38,18 @@ impl<'a> GroupContext<'a> {
         match outcome {
             Ok((response, records)) => {
                 self.records.extend(records);
-                self.answer(ticket, response);
+                self.respond_when_durable(ticket, response);
             }
-            Err(failure) => self.answer(ticket, Response::Failed(failure)),
+            Err(failure) => self.respond_when_durable(ticket, Response::Failed(failure)),
         }
     }
 
-    pub(crate) fn answer(&mut self, ticket: Ticket, response: Response) {
-        self.answers.push((ticket, response));
+    pub(crate) fn respond_when_durable(&mut self, ticket: Ticket, response: Response) {
+        self.responses.push((ticket, response));
     }
 
     pub(crate) fn fail(&mut self, ticket: Ticket, code: ErrorCode) {
-        self.answer(ticket, Response::failed(code));
+        self.respond_when_durable(ticket, Response::failed(code));
     }
 }
 

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use millrace_model::coordinator::code_of_failed_write;
 use millrace_model::{ErrorCode, Timestamp};
 
-use crate::answers::GroupAnswers;
 use crate::consumer::JOIN_EPOCH;
 use crate::context::{GroupContext, MemberIds};
 use crate::deadlines::{Deadlines, after};
 use crate::group::Group;
 use crate::pending::{OpenTransactions, PendingEffect};
 use crate::planted::{Planted, is_planted};
+use crate::responses::GroupResponses;
 use crate::share::{ShareGroup, ShareRecord};
 use crate::{
     Client, CommitOffset, CommittedOffset, ConsumerHeartbeat, DescribedOffset, Effect,
@@ -50,7 +50,7 @@ pub struct Coordinator {
     expiry_due: Option<Timestamp>,
     /// The time of the requested tick, if it is still pending.
     wake_at: Option<Timestamp>,
-    answers: GroupAnswers,
+    responses: GroupResponses,
     phase: Phase,
 }
 
@@ -91,7 +91,7 @@ impl Coordinator {
             deadlines: Deadlines::default(),
             expiry_due: None,
             wake_at: None,
-            answers: GroupAnswers::default(),
+            responses: GroupResponses::default(),
             phase: Phase::Replaying,
         }
     }
@@ -169,10 +169,10 @@ impl Coordinator {
             } => self.request(now, ticket, client, request, effects),
             Input::Withdrawn(ticket) => self.withdrawn(now, ticket, effects),
             Input::ReleaseHeartbeat(ticket) => self.release_heartbeat(now, ticket, effects),
-            Input::Written(write) => self.answers.written(write, effects),
+            Input::Written(write) => self.responses.written(write, effects),
             Input::WriteFailed(_, code) => {
                 self.phase = Phase::Dead;
-                self.answers.fail_all(code_of_failed_write(code), effects);
+                self.responses.fail_all(code_of_failed_write(code), effects);
                 return;
             }
             Input::Topics(topics) => self.topics_changed(now, topics, effects),
@@ -243,10 +243,10 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         let name = request.group().to_owned();
-        self.answers.open(ticket, &name);
+        self.responses.open(ticket, &name);
         if let Err(code) = request.check(&self.settings) {
-            self.answers
-                .answer(&name, ticket, Response::failed(code), effects);
+            self.responses
+                .respond_when_durable(&name, ticket, Response::failed(code), effects);
             return;
         }
         let in_group = |members: &Self| members.groups.contains_key(&name);
@@ -279,8 +279,8 @@ impl Coordinator {
             }
             Request::List => {
                 let list = self.list();
-                self.answers
-                    .answer_after_all(ticket, Response::Listed(list), effects);
+                self.responses
+                    .respond_after_all(ticket, Response::Listed(list), effects);
             }
             Request::Sync(_) | Request::Heartbeat(_) if !in_group(self) => {
                 self.fail(&name, ticket, ErrorCode::UnknownMemberId, effects);
@@ -298,24 +298,32 @@ impl Coordinator {
             Request::DeleteOffsets { partitions, .. } => {
                 self.context(now, &name, effects, |group, context| {
                     match group.delete_offsets(context, partitions) {
-                        Ok(results) => context.answer(ticket, Response::OffsetsDeleted(results)),
-                        Err(failure) => context.answer(ticket, Response::Failed(failure)),
+                        Ok(results) => {
+                            context.respond_when_durable(ticket, Response::OffsetsDeleted(results))
+                        }
+                        Err(failure) => {
+                            context.respond_when_durable(ticket, Response::Failed(failure))
+                        }
                     }
                 });
             }
             Request::Delete { .. } => {
                 self.context(now, &name, effects, |group, context| {
                     match group.delete(context) {
-                        Ok(()) => context.answer(ticket, Response::Done),
-                        Err(failure) => context.answer(ticket, Response::Failed(failure)),
+                        Ok(()) => context.respond_when_durable(ticket, Response::Done),
+                        Err(failure) => {
+                            context.respond_when_durable(ticket, Response::Failed(failure))
+                        }
                     }
                 })
             }
             Request::Describe { only, .. } => {
                 self.context(now, &name, effects, |group, context| {
                     match only.is_none_or(|only| only == group.members.group_type()) {
-                        true => context
-                            .answer(ticket, Response::Described(group.members.describe(context))),
+                        true => context.respond_when_durable(
+                            ticket,
+                            Response::Described(group.members.describe(context)),
+                        ),
                         false => context.fail(ticket, ErrorCode::GroupIdNotFound),
                     }
                 })
@@ -377,7 +385,9 @@ impl Coordinator {
         if !self.groups.contains_key(&leave.group) {
             let results = vec![ErrorCode::UnknownMemberId; leave.members.len()];
             let response = Response::Left(results);
-            return self.answers.answer(&leave.group, ticket, response, effects);
+            return self
+                .responses
+                .respond_when_durable(&leave.group, ticket, response, effects);
         }
         self.context(now, &leave.group, effects, |group, context| {
             group.members.leave(context, ticket, leave);
@@ -398,8 +408,8 @@ impl Coordinator {
         }
         self.context(now, &name, effects, |group, context| {
             match group.commit(context, commit, copied_since) {
-                Ok(results) => context.answer(ticket, Response::Committed(results)),
-                Err(failure) => context.answer(ticket, Response::Failed(failure)),
+                Ok(results) => context.respond_when_durable(ticket, Response::Committed(results)),
+                Err(failure) => context.respond_when_durable(ticket, Response::Failed(failure)),
             }
         });
     }
@@ -410,11 +420,12 @@ impl Coordinator {
             Some(Err(failure)) => Response::Failed(failure),
             Some(Ok(())) | None => Response::Offsets(offsets(group, fetch)),
         };
-        self.answers.answer(&fetch.group, ticket, response, effects);
+        self.responses
+            .respond_when_durable(&fetch.group, ticket, response, effects);
     }
 
     fn withdrawn(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
-        if let Some(name) = self.answers.withdraw(ticket) {
+        if let Some(name) = self.responses.withdraw(ticket) {
             self.context(now, &name, effects, |group, context| {
                 group.members.withdrawn(context, ticket);
             });
@@ -422,7 +433,7 @@ impl Coordinator {
     }
 
     fn release_heartbeat(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
-        if let Some(name) = self.answers.pending_group(ticket) {
+        if let Some(name) = self.responses.pending_group(ticket) {
             self.context(now, &name, effects, |group, context| {
                 group.members.release_heartbeat(context, ticket);
             });
@@ -500,13 +511,13 @@ impl Coordinator {
             ids: &mut self.ids,
             records: Vec::new(),
             transaction: None,
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         step(group, &mut context);
         let GroupContext {
             records,
             transaction,
-            answers,
+            responses,
             ..
         } = context;
         match group.members.next_deadline() {
@@ -520,16 +531,18 @@ impl Coordinator {
                 Some(producer) => producer.batch(records),
                 None => LogBatch::Records(records),
             };
-            self.answers.append(name, batch, effects);
+            self.responses.append(name, batch, effects);
         }
-        for (ticket, response) in answers {
-            self.answers.answer(name, ticket, response, effects);
+        for (ticket, response) in responses {
+            self.responses
+                .respond_when_durable(name, ticket, response, effects);
         }
     }
 
     fn fail(&mut self, name: &str, ticket: Ticket, code: ErrorCode, effects: &mut Vec<Effect>) {
         let response = Response::failed(code);
-        self.answers.answer(name, ticket, response, effects);
+        self.responses
+            .respond_when_durable(name, ticket, response, effects);
     }
 
     /// Decodes a record and applies it to its group.

@@ -93,7 +93,7 @@ impl Group {
         request: CommitOffset,
         copied_since: Option<Timestamp>,
     ) -> Result<Vec<ErrorCode>, Failure> {
-        if !context.settings.fits(request.most_bytes()) {
+        if !context.settings.fits(request.max_bytes()) {
             return Err(ErrorCode::InvalidCommitOffsetSize.into());
         }
         let expire_timestamp = request.retention_ms.map(|retention_ms| {

@@ -20,8 +20,8 @@
 //! - `classic` implements the classic protocol, and [`consumer`] the consumer protocol of KIP-848.
 //! - [`record`] defines the log format.
 //! - [`streams`] implements the Streams groups of KIP-1071.
-//! - `answers` holds responses until their writes are durable, `deadlines` orders timers, and
-//!   `legal` validates requests.
+//! - `responses` holds responses until their writes are durable, `deadlines` orders timers, and
+//!   `validation` validates requests.
 //!
 //! **Limits:** members per group (`group.max.size`, including pending member ids), the number of
 //! groups, and the length of names and metadata. Offsets are bounded because only existing
@@ -30,7 +30,6 @@
 //! This crate does not place groups on shards or brokers, use sockets, encode the Kafka protocol,
 //! or decide whether a producer may write to or end a transaction.
 
-mod answers;
 mod classic;
 pub mod consumer;
 mod context;
@@ -38,23 +37,25 @@ mod coordinator;
 mod deadlines;
 mod effect;
 mod group;
-mod legal;
 mod members;
 mod offsets;
 mod pending;
+mod permissions;
 pub mod planted;
 pub mod record;
 mod request;
 mod response;
-mod rights;
+mod responses;
 mod settings;
 pub mod share;
 mod size;
 pub mod streams;
+mod validation;
 
 pub use coordinator::{Coordinator, GroupOffset};
 pub use effect::{Effect, Input, LogBatch, Record, Ticket, WriteId};
 pub use millrace_model::{TopicImage, TopicsImage};
+pub use permissions::{Identity, TopicAcls, TopicPermissions};
 pub use record::{GroupRecord, RecordError};
 pub use request::{
     AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat,
@@ -65,5 +66,4 @@ pub use response::{
     ConsumerAssignment, DescribedGroup, DescribedMember, DescribedOffset, Failure, GroupState,
     GroupType, JoinedGroup, JoinedMember, ListedGroup, Response,
 };
-pub use rights::{Identity, TopicAcls, TopicRights};
 pub use settings::{AssignorName, GroupSettings, MigrationPolicy, OwnSettings};

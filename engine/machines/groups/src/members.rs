@@ -139,7 +139,7 @@ impl Members {
                 let new_member = context.ids.named(name);
                 let outcome = group.join_classic(&context.moment(), &client, &request, &new_member);
                 let outcome = outcome.map(|outcome| (outcome.response, outcome.records));
-                context.answer_with_records(ticket, outcome);
+                context.respond_with_records(ticket, outcome);
                 // A static member may have replaced the last consumer-protocol member.
                 self.downgrade_if_due(context);
             }
@@ -158,7 +158,7 @@ impl Members {
             Self::Consumer(group) => {
                 let response = group.sync_classic(&context.moment(), &request);
                 context
-                    .answer_with_records(ticket, response.map(|response| (response, Vec::new())));
+                    .respond_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
         }
     }
@@ -175,7 +175,7 @@ impl Members {
             Self::Consumer(group) => {
                 let response = group.heartbeat_classic(&context.moment(), request);
                 context
-                    .answer_with_records(ticket, response.map(|response| (response, Vec::new())));
+                    .respond_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
         }
     }
@@ -190,11 +190,11 @@ impl Members {
             Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => {
                 let results = group.leave(context, &request.members);
-                context.answer(ticket, Response::Left(results));
+                context.respond_when_durable(ticket, Response::Left(results));
             }
             Self::Consumer(group) => {
                 let outcome = group.leave_group(&context.moment(), request);
-                context.answer_with_records(ticket, Ok((outcome.response, outcome.records)));
+                context.respond_with_records(ticket, Ok((outcome.response, outcome.records)));
                 self.downgrade_if_due(context);
             }
         }
@@ -217,7 +217,7 @@ impl Members {
             }
             Self::Classic(_) => self.upgrade(context, client, request),
         };
-        context.answer_with_records(ticket, result);
+        context.respond_with_records(ticket, result);
         self.downgrade_if_due(context);
     }
 
@@ -428,32 +428,34 @@ impl Members {
         if request.member_epoch != JOIN_EPOCH || !(has_no_members || classic.has_consumers()) {
             return Err(ErrorCode::GroupIdNotFound.into());
         }
-        let moment = context.moment();
-        let (mut group, made) = match has_no_members {
+        let request_context = context.moment();
+        let (mut group, created) = match has_no_members {
             true => (ConsumerGroup::new(&request.group), Vec::new()),
-            false => ConsumerGroup::from_classic(&moment, &request.group, &classic.plain())?,
+            false => {
+                ConsumerGroup::from_classic(&request_context, &request.group, &classic.plain())?
+            }
         };
         let new_member = context.ids.uuid();
-        let outcome = group.heartbeat(&moment, client, request, &new_member)?;
+        let outcome = group.heartbeat(&request_context, client, request, &new_member)?;
         let mut records = Vec::new();
         classic.erase(&mut records);
-        classic.send_back(context);
-        records.extend(made);
+        classic.fail_with_rebalance(context);
+        records.extend(created);
         records.extend(outcome.records);
         // A static member that replaced another did not bump the epoch, but the classic leader's
         // assignment may not cover all partitions.
-        records.extend(group.topics_changed(&moment));
+        records.extend(group.topics_changed(&request_context));
         *self = Self::Consumer(Box::new(group));
         Ok((outcome.response, records))
     }
 
     /// Downgrades the group if its last consumer-protocol member has left.
     fn downgrade_if_due(&mut self, context: &mut GroupContext<'_>) {
-        let moment = context.moment();
+        let request_context = context.moment();
         if let Self::Consumer(group) = self
-            && group.should_downgrade(&moment)
+            && group.should_downgrade(&request_context)
         {
-            let (plain, tombstones) = group.to_classic(&moment);
+            let (plain, tombstones) = group.to_classic(&request_context);
             context.records.extend(tombstones);
             let classic = ClassicGroup::from_plain(group.name(), plain, context);
             *self = Self::Classic(Box::new(classic));

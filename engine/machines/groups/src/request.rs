@@ -7,7 +7,7 @@ use millrace_model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TransactionFlow, TransactionMarker,
 };
 
-use crate::TopicRights;
+use crate::TopicPermissions;
 
 /// The requesting client, as shown in group descriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -204,7 +204,7 @@ pub struct ConsumerHeartbeat {
     /// The partitions that the member currently owns.
     pub owned: Option<Vec<OwnedPartitions>>,
     /// The member's permissions, which restrict its regular expression. `None` if no ACLs apply.
-    pub rights: Option<TopicRights>,
+    pub permissions: Option<TopicPermissions>,
 }
 
 /// Partitions of a topic that a member owns.

@@ -22,7 +22,7 @@ impl GroupSettings {
 
 impl CommitOffset {
     /// Returns an upper bound on the size of the commit's records.
-    pub(crate) fn most_bytes(&self) -> usize {
+    pub(crate) fn max_bytes(&self) -> usize {
         let each = self.offsets.iter().map(|offset| {
             FIELDS + self.group.len() + offset.topic.len() + offset.committed.metadata.len()
         });
@@ -31,7 +31,7 @@ impl CommitOffset {
 }
 
 /// Returns an upper bound on a member's size in its group's record, given its blob lengths.
-pub(crate) fn most_bytes_of_member(
+pub(crate) fn max_bytes_of_member(
     id: &str,
     instance: Option<&str>,
     client: &Client,
@@ -104,7 +104,7 @@ mod tests {
                 }),
             })
             .collect();
-        assert!(batch_len(&records) <= commit.most_bytes() + BATCH);
+        assert!(batch_len(&records) <= commit.max_bytes() + BATCH);
     }
 
     #[test]
@@ -132,18 +132,18 @@ mod tests {
         };
         let members = value.members.iter().map(|member| {
             let blobs = [member.subscription.len(), member.assignment.len()];
-            most_bytes_of_member(
+            max_bytes_of_member(
                 &member.member,
                 member.instance.as_deref(),
                 &member.client,
                 blobs,
             )
         });
-        let most: usize = members.sum();
+        let max: usize = members.sum();
         let record = GroupRecord::ClassicGroup {
             group: "a-group".to_owned(),
             value: Some(value),
         };
-        assert!(batch_len(&[record]) <= most + BATCH);
+        assert!(batch_len(&[record]) <= max + BATCH);
     }
 }

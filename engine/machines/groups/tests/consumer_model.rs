@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use fastrand::Rng;
 use millrace_groups::consumer::{
-    ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Moment, Outcome,
-    Partitions,
+    ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Outcome, Partitions,
+    RequestContext,
 };
 use millrace_groups::{
     Client, ConsumerHeartbeat, Failure, GroupRecord, GroupSettings, GroupState, Heartbeat,
@@ -282,16 +282,17 @@ impl World {
             subscribed_regex: all.then(|| client.regex.clone().unwrap_or_default()),
             assignor: None,
             owned: sends_owned.then_some(owned),
-            rights: None,
+            permissions: None,
         };
-        let answer = self
-            .call(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
+        let response = self.call(|group, context| {
+            group.heartbeat(context, &Client::default(), &request, "unused")
+        });
         let client = self.clients.get_mut(&at).unwrap();
         if !is_delivered {
             client.needs_full_heartbeat = true;
             return;
         }
-        match answer {
+        match response {
             Ok(Response::ConsumerHeartbeat {
                 member_epoch,
                 assignment,
@@ -325,10 +326,10 @@ impl World {
             instance: client.instance.clone(),
             can_wait: true,
         };
-        let answer =
-            self.call(|group, moment| unrecorded(group.heartbeat_classic(moment, &request)));
+        let response =
+            self.call(|group, context| unrecorded(group.heartbeat_classic(context, &request)));
         let client = self.clients.get_mut(&at).unwrap();
-        match answer {
+        match response {
             Err(failure) if is_delivered => client.lose(&failure, at),
             _ => {}
         }
@@ -363,13 +364,13 @@ impl World {
         };
         self.created += 1;
         let fresh = format!("c{}", self.created);
-        let answer = self
-            .call(|group, moment| group.join_classic(moment, &Client::default(), &join, &fresh));
+        let reply = self
+            .call(|group, context| group.join_classic(context, &Client::default(), &join, &fresh));
         let client = self.clients.get_mut(&at).unwrap();
         if !is_delivered {
             return;
         }
-        let joined = match answer {
+        let joined = match reply {
             Ok(Response::Joined(joined)) => joined,
             Ok(other) => panic!("{other:?}"),
             Err(failure) => return client.lose(&failure, at),
@@ -386,8 +387,8 @@ impl World {
             protocol_name: joined.protocol_name,
             assignments: Vec::new(),
         };
-        let answer = self.call(|group, moment| unrecorded(group.sync_classic(moment, &sync)));
-        let assignment = answer.map(|response| match response {
+        let reply = self.call(|group, context| unrecorded(group.sync_classic(context, &sync)));
+        let assignment = reply.map(|response| match response {
             Response::Synced { assignment, .. } => self.parse(&assignment),
             other => panic!("{other:?}"),
         });
@@ -435,10 +436,11 @@ impl World {
             subscribed_regex: None,
             assignor: None,
             owned: None,
-            rights: None,
+            permissions: None,
         };
-        let _ = self
-            .call(|group, moment| group.heartbeat(moment, &Client::default(), &request, "unused"));
+        let _ = self.call(|group, context| {
+            group.heartbeat(context, &Client::default(), &request, "unused")
+        });
     }
 
     fn set_topic(&mut self, name: &str, partitions: u32) {
@@ -495,34 +497,37 @@ impl World {
         }
         assert_eq!(group.records(), self.group.records());
         self.group = group;
-        self.change(|group, moment| {
-            group.started(moment);
-            group.topics_changed(moment)
+        self.change(|group, context| {
+            group.started(context);
+            group.topics_changed(context)
         });
     }
 
     fn call(
         &mut self,
-        request: impl FnOnce(&mut ConsumerGroup, &Moment<'_>) -> Result<Outcome, Failure>,
+        request: impl FnOnce(&mut ConsumerGroup, &RequestContext<'_>) -> Result<Outcome, Failure>,
     ) -> Result<Response, Failure> {
-        let moment = Moment {
+        let context = RequestContext {
             now: self.now,
             topics: &self.topics,
             settings: &self.settings,
         };
-        let outcome = request(&mut self.group, &moment)?;
+        let outcome = request(&mut self.group, &context)?;
         self.log
             .extend(outcome.records.iter().map(GroupRecord::encode));
         Ok(outcome.response)
     }
 
-    fn change(&mut self, act: impl FnOnce(&mut ConsumerGroup, &Moment<'_>) -> Vec<GroupRecord>) {
-        let moment = Moment {
+    fn change(
+        &mut self,
+        act: impl FnOnce(&mut ConsumerGroup, &RequestContext<'_>) -> Vec<GroupRecord>,
+    ) {
+        let context = RequestContext {
             now: self.now,
             topics: &self.topics,
             settings: &self.settings,
         };
-        let records = act(&mut self.group, &moment);
+        let records = act(&mut self.group, &context);
         self.log.extend(records.iter().map(GroupRecord::encode));
     }
 }

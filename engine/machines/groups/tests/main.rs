@@ -5,5 +5,5 @@ mod assignor_speed;
 mod consumer_model;
 mod coordinator;
 mod golden;
-mod pattern_rights;
+mod pattern_permissions;
 mod streams;

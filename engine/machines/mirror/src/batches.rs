@@ -18,11 +18,11 @@ const MAGIC_AT: usize = 16;
 pub fn split(mut records: &[u8]) -> impl Iterator<Item = Result<RecordBatch<'_>, Fault>> {
     std::iter::from_fn(move || {
         let base = i64::from_be_bytes(*records.first_chunk()?);
-        let stated = i32::from_be_bytes(*records.get(8..)?.first_chunk()?);
-        let checked = match (i8::from_be_bytes([*records.get(MAGIC_AT)?]), stated) {
+        let declared = i32::from_be_bytes(*records.get(8..)?.first_chunk()?);
+        let checked = match (i8::from_be_bytes([*records.get(MAGIC_AT)?]), declared) {
             (2, 0..) => {
                 let batch;
-                (batch, records) = records.split_at_checked(BATCH_OVERHEAD + stated as usize)?;
+                (batch, records) = records.split_at_checked(BATCH_OVERHEAD + declared as usize)?;
                 RecordBatch::check(batch).and_then(check_producer)
             }
             (2, _) => Err(BatchError::Header("the length is negative")),

@@ -21,9 +21,10 @@ pub fn record(data: &[u8]) {
         return;
     };
     if let Ok(record) = TransactionRecord::decode(key, Some(value)) {
-        let again = record.encode(TransactionVersion::Tv2);
-        let again = TransactionRecord::decode(&again.key, again.value.as_deref());
-        assert_eq!(again.as_ref(), Ok(&record));
+        let round_tripped = record.encode(TransactionVersion::Tv2);
+        let round_tripped =
+            TransactionRecord::decode(&round_tripped.key, round_tripped.value.as_deref());
+        assert_eq!(round_tripped.as_ref(), Ok(&record));
     }
 }
 

@@ -28,7 +28,7 @@
 //! - `coordinator` routes an input to its id and emits the results.
 //! - `transaction` holds the state of one id and its transition rules.
 //! - `markers` sends transaction markers to partition leaders until all are written.
-//! - `answers` holds responses until their writes are durable, `held` holds requests until a
+//! - `responses` holds responses until their writes are durable, `held` holds requests until a
 //!   transaction completes, and `timers` tracks deadlines.
 //! - [`record`] defines the log format, and [`codes`] the error codes for each client version.
 //!
@@ -38,7 +38,6 @@
 //! This crate does not place ids on brokers, check that topics exist or that clients are
 //! authorized, track open transactions in partition logs, or encode the Kafka protocol.
 
-mod answers;
 pub mod codes;
 mod coordinator;
 mod effect;
@@ -52,6 +51,7 @@ mod producer;
 pub mod record;
 mod request;
 mod response;
+mod responses;
 mod settings;
 mod state;
 mod timers;

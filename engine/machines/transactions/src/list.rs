@@ -96,7 +96,7 @@ impl ListFilter {
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&producer_id))
             && self
                 .open_for_ms
-                .is_none_or(|least| transaction.open_ms(now).is_some_and(|open| open > least))
+                .is_none_or(|min| transaction.open_ms(now).is_some_and(|open| open > min))
             && self
                 .pattern
                 .as_ref()

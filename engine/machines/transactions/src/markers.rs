@@ -11,7 +11,7 @@
 //! for a leader change and needs no timer.
 //!
 //! **Invariant:** unless its transaction is abandoned, a partition without its marker is in exactly
-//! one of `ready`, `refused`, `leaderless` and `in_flight`.
+//! one of `ready`, `rejected`, `leaderless` and `in_flight`.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(crate) struct Markers {
     in_flight: BTreeMap<MarkerId, PendingPartitions>,
     /// Partitions for the next [`Markers::send`].
     ready: Vec<PendingPartitions>,
-    refused: Vec<PendingPartitions>,
+    rejected: Vec<PendingPartitions>,
     /// When the rejected markers are resent.
     retry_at: Option<Timestamp>,
     leaderless: Vec<PendingPartitions>,
@@ -48,7 +48,7 @@ pub(crate) struct MarkerResult {
     /// Partitions that are done.
     pub(crate) done: Partitions,
     /// Partitions that must be retried.
-    pub(crate) refused: Partitions,
+    pub(crate) rejected: Partitions,
     /// The error that makes the coordinator abandon the transaction, if any.
     pub(crate) given_up: Option<ErrorCode>,
 }
@@ -61,16 +61,16 @@ impl Markers {
     }
 
     /// Classifies the response to a marker. Returns `None` if the marker is not in flight.
-    pub(crate) fn answered(
+    pub(crate) fn classify_response(
         &mut self,
         marker: MarkerId,
         codes: &[ErrorCode],
     ) -> Option<MarkerResult> {
         let (transactional_id, partitions) = self.in_flight.remove(&marker)?;
-        let mut answered = MarkerResult {
+        let mut responded = MarkerResult {
             transactional_id,
             done: Partitions::EMPTY,
-            refused: Partitions::EMPTY,
+            rejected: Partitions::EMPTY,
             given_up: None,
         };
         let codes = codes
@@ -80,28 +80,28 @@ impl Markers {
             .chain(std::iter::repeat(None));
         for ((topic, partition), code) in partitions.iter().zip(codes) {
             match code.map(classify) {
-                Some(Verdict::Done) => answered.done.insert(topic, partition),
+                Some(Verdict::Done) => responded.done.insert(topic, partition),
                 Some(Verdict::GiveUp(code)) => {
-                    answered.given_up = Some(code);
-                    answered.refused.insert(topic, partition)
+                    responded.given_up = Some(code);
+                    responded.rejected.insert(topic, partition)
                 }
-                Some(Verdict::Again) | None => answered.refused.insert(topic, partition),
+                Some(Verdict::Again) | None => responded.rejected.insert(topic, partition),
             };
         }
-        Some(answered)
+        Some(responded)
     }
 
     /// Schedules these partitions for a retry after the backoff.
     pub(crate) fn retry(&mut self, now: Timestamp, share: PendingPartitions) {
         if !share.1.is_empty() {
-            self.refused.push(share);
+            self.rejected.push(share);
             self.retry_at.get_or_insert(after(now, RETRY_PAUSE_MS));
         }
     }
 
     /// Stops sending markers for this id.
     pub(crate) fn give_up(&mut self, transactional_id: &str) {
-        for shares in [&mut self.ready, &mut self.refused, &mut self.leaderless] {
+        for shares in [&mut self.ready, &mut self.rejected, &mut self.leaderless] {
             shares.retain(|(id, _)| id != transactional_id);
         }
     }
@@ -109,13 +109,13 @@ impl Markers {
     /// Retries all waiting partitions immediately, because their leaders may have changed.
     pub(crate) fn leaders_changed(&mut self) {
         self.ready.append(&mut self.leaderless);
-        self.retry_refused();
+        self.retry_rejected();
     }
 
     /// Requeues the rejected markers if the backoff has expired.
     pub(crate) fn tick(&mut self, now: Timestamp) {
         if self.retry_at.is_some_and(|at| at <= now) {
-            self.retry_refused();
+            self.retry_rejected();
         }
     }
 
@@ -169,9 +169,9 @@ impl Markers {
         gone
     }
 
-    fn retry_refused(&mut self) {
+    fn retry_rejected(&mut self) {
         self.retry_at = None;
-        self.ready.append(&mut self.refused);
+        self.ready.append(&mut self.rejected);
     }
 }
 

@@ -17,11 +17,11 @@ impl Partitions {
             }
         };
         let partitions = &mut self.0[at].1;
-        let place = partitions.binary_search(&partition);
-        if let Err(place) = place {
-            partitions.insert(place, partition);
+        let index = partitions.binary_search(&partition);
+        if let Err(index) = index {
+            partitions.insert(index, partition);
         }
-        place.is_err()
+        index.is_err()
     }
 
     /// Removes a partition. Returns false if it was not present.
@@ -30,10 +30,10 @@ impl Partitions {
             return false;
         };
         let partitions = &mut self.0[at].1;
-        let Ok(place) = partitions.binary_search(&partition) else {
+        let Ok(index) = partitions.binary_search(&partition) else {
             return false;
         };
-        partitions.remove(place);
+        partitions.remove(index);
         if partitions.is_empty() {
             self.0.remove(at);
         }

@@ -234,7 +234,7 @@ fn some_epoch(epoch: i16) -> Option<ProducerEpoch> {
 }
 
 /// Returns an upper bound on the size of a batch with this id's record, in any state.
-pub(crate) fn most_bytes(transactional_id: &str, partitions: &Partitions) -> usize {
+pub(crate) fn max_bytes(transactional_id: &str, partitions: &Partitions) -> usize {
     let topics = partitions.topics().map(|(topic, partitions)| {
         TOPIC_FIELDS + topic.len() + partitions.len() * size_of::<i32>()
     });
@@ -274,7 +274,7 @@ mod tests {
                 .append(Some(&record.key), value, [], Timestamp(i64::MAX))
                 .expect("a small record");
             let batch = builder.build(&BatchSpec::default()).expect("a small batch");
-            assert!(batch.len() <= most_bytes("an-id", &partitions));
+            assert!(batch.len() <= max_bytes("an-id", &partitions));
         }
     }
 }

@@ -33,20 +33,20 @@ impl Shell {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         let mut inputs = vec![Input::Request { ticket, request }];
-        let mut answer = None;
+        let mut reply = None;
         while let Some(input) = inputs.pop() {
             let mut effects = Vec::new();
             self.handle(input, &mut effects);
             for effect in effects {
                 match effect {
                     Effect::Append { write, .. } => inputs.push(Input::Written(write)),
-                    Effect::Respond { response, .. } => answer = Some(response),
+                    Effect::Respond { response, .. } => reply = Some(response),
                     Effect::WakeAt(_) => self.timers += 1,
                     _ => {}
                 }
             }
         }
-        answer.unwrap()
+        reply.unwrap()
     }
 
     fn handle(&mut self, input: Input, effects: &mut Vec<Effect>) {
@@ -71,13 +71,13 @@ fn an_id_takes_less_than_a_kibibyte_and_no_timer() {
     shell.handle(Input::ProducerIds { first, count }, &mut Vec::new());
     for at in 0..IDS {
         let transactional_id = format!("an-application-with-a-long-name-{at}");
-        let answer = shell.call(Request::Init(InitProducer {
+        let response = shell.call(Request::Init(InitProducer {
             transactional_id: Some(transactional_id.clone()),
             timeout_ms: 60_000,
             producer: Producer::NONE,
         }));
-        let Response::Initialized(producer) = answer else {
-            panic!("{answer:?}");
+        let Response::Initialized(producer) = response else {
+            panic!("{response:?}");
         };
         if at < OPEN {
             let topics = ["an-output-topic", "its-changelog", "__consumer_offsets"];

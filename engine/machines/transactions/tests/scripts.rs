@@ -62,11 +62,11 @@ fn run(shell: &mut Shell, words: &[&str]) {
         ["hold"] => shell.holds_writes = true,
         ["written", write] => shell.written(WriteId(number(write))),
         ["fail", write, code] => {
-            shell.give(Input::WriteFailed(WriteId(number(write)), error(code)));
+            shell.handle_input(Input::WriteFailed(WriteId(number(write)), error(code)));
         }
         ["marked", marker, codes @ ..] => {
             let codes = codes.iter().map(|code| error(code)).collect();
-            shell.give_marker(MarkerId(number(marker)), codes);
+            shell.handle_marker(MarkerId(number(marker)), codes);
         }
         ["leaders", changes @ ..] => {
             for change in changes {
@@ -82,13 +82,13 @@ fn run(shell: &mut Shell, words: &[&str]) {
                     .0
                     .insert((topic.to_owned(), partition), leader);
             }
-            shell.give(Input::LeadersChanged);
+            shell.handle_input(Input::LeadersChanged);
         }
         ["fail-over"] => {
             shell.holds_writes = false;
             shell.fail_over();
         }
-        ["withdraw", ticket] => shell.give(Input::Withdrawn(Ticket(number(ticket)))),
+        ["withdraw", ticket] => shell.handle_input(Input::Withdrawn(Ticket(number(ticket)))),
         [verb, words @ ..] => {
             shell.submit(request(verb, words));
         }

@@ -74,10 +74,10 @@ fn check_ends(flow: Flow, is_repeat: bool, expected: [(TransactionState, [ErrorC
                 true => producer(now.id.0, now.epoch.0 - 1),
                 false => now,
             };
-            let answer = shell.call(end(ID, by, outcome, flow));
+            let response = shell.call(end(ID, by, outcome, flow));
             let cell = format!("{from:?} {flow:?} {outcome:?} repeat: {is_repeat}");
-            assert_eq!(code(&answer), expected, "{cell}");
-            if let Response::Ended(next) = answer {
+            assert_eq!(code(&response), expected, "{cell}");
+            if let Response::Ended(next) = response {
                 let bumps = flow == Flow::Tv2 && !is_repeat;
                 let epoch = now.epoch.0 + i16::from(bumps);
                 assert_eq!(next, producer(now.id.0, epoch), "{cell}");
@@ -158,10 +158,10 @@ fn a_retried_end_txn_waits_for_a_later_durable_record() {
         let last = producer(next.id.0, next.epoch.0 - i16::from(flow == Flow::Tv2));
         shell.holds_writes = true;
         let ticket = shell.submit(end(ID, last, Outcome::Commit, flow));
-        assert!(!shell.answers.contains_key(&ticket));
+        assert!(!shell.responses.contains_key(&ticket));
         let write = shell.in_flight[0].0;
         shell.written(write);
-        assert_eq!(shell.answers[&ticket], Response::Ended(next));
+        assert_eq!(shell.responses[&ticket], Response::Ended(next));
     }
 }
 
@@ -191,23 +191,23 @@ fn init_as(id: Option<&str>, timeout_ms: i32, producer: Producer) -> Request {
 fn invalid_init_producer_id_is_rejected_in_every_state() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     for half in [producer(-1, 3), producer(4_000, -1)] {
-        let answer = shell.call(init(ID, half));
-        assert_eq!(code(&answer), ErrorCode::InvalidRequest);
+        let response = shell.call(init(ID, half));
+        assert_eq!(code(&response), ErrorCode::InvalidRequest);
     }
-    let answer = shell.call(init("", Producer::NONE));
-    assert_eq!(code(&answer), ErrorCode::InvalidRequest);
-    let answer = shell.call(init(&"x".repeat(32_768), Producer::NONE));
-    assert_eq!(code(&answer), ErrorCode::InvalidRequest);
+    let response = shell.call(init("", Producer::NONE));
+    assert_eq!(code(&response), ErrorCode::InvalidRequest);
+    let response = shell.call(init(&"x".repeat(32_768), Producer::NONE));
+    assert_eq!(code(&response), ErrorCode::InvalidRequest);
     for timeout_ms in [i32::MIN, -1, 0, 900_001] {
-        let answer = shell.call(init_as(Some(ID), timeout_ms, Producer::NONE));
-        assert_eq!(code(&answer), ErrorCode::InvalidTransactionTimeout);
+        let response = shell.call(init_as(Some(ID), timeout_ms, Producer::NONE));
+        assert_eq!(code(&response), ErrorCode::InvalidTransactionTimeout);
         // A producer without transactions has none to abort.
         let plain = shell.call(init_as(None, timeout_ms, Producer::NONE));
         assert!(matches!(plain, Response::Initialized(it) if it.epoch.0 == 0));
     }
     assert_eq!(shell.coordinator.ids(), 0);
-    let answer = shell.call(init_as(Some(ID), 900_000, Producer::NONE));
-    assert!(matches!(answer, Response::Initialized(it) if it.epoch.0 == 0));
+    let response = shell.call(init_as(Some(ID), 900_000, Producer::NONE));
+    assert!(matches!(response, Response::Initialized(it) if it.epoch.0 == 0));
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn failed_init_producer_id_consumes_no_epochs() {
     for _ in 0..10 {
         shell.submit(init(ID, Producer::NONE));
         let (write, _) = shell.in_flight[0];
-        shell.give(Input::WriteFailed(write, ErrorCode::NotEnoughReplicas));
+        shell.handle_input(Input::WriteFailed(write, ErrorCode::NotEnoughReplicas));
         shell.fail_over();
     }
     shell.holds_writes = false;
@@ -376,7 +376,7 @@ fn epoch_exhaustion_changes_the_producer_id() {
             if fails_over {
                 it.fail_over();
             }
-            it.answer_markers(ErrorCode::None);
+            it.respond_to_markers(ErrorCode::None);
             it.holds_markers = false;
             let repeated = it.call(end(ID, last, Outcome::Commit, flow));
             assert_eq!(repeated, Response::Ended(next));
@@ -391,7 +391,7 @@ fn epoch_exhaustion_changes_the_producer_id() {
             if fails_over {
                 it.fail_over();
             }
-            it.answer_markers(ErrorCode::None);
+            it.respond_to_markers(ErrorCode::None);
             let next = initialized(&mut it, ID, last);
             assert!(new(next));
         }
@@ -433,8 +433,8 @@ fn error_codes_by_version() {
             [15, 14, 14, 14],
         ),
     ];
-    for (answer, produce, offsets) in rows {
-        let code_of = |api, version| code_for(api, version, answer) as i16;
+    for (response, produce, offsets) in rows {
+        let code_of = |api, version| code_for(api, version, response) as i16;
         assert_eq!([10, 11, 12].map(|it| code_of(Api::Produce, it)), produce);
         let commit = [1, 3, 4, 5].map(|it| code_of(Api::TxnOffsetCommit, it));
         assert_eq!(commit, offsets);
@@ -446,8 +446,8 @@ fn unencodable_partitions_are_rejected() {
     let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
     let long = "t".repeat(32_768);
     for partition in [("t", 1 << 31), (long.as_str(), 0)] {
-        let answer = shell.call(Request::Add(join(ID, now, &[partition])));
-        assert_eq!(code(&answer), ErrorCode::InvalidRequest);
+        let response = shell.call(Request::Add(join(ID, now, &[partition])));
+        assert_eq!(code(&response), ErrorCode::InvalidRequest);
     }
     assert_eq!(state(&mut shell), TransactionState::Empty);
 }
@@ -457,9 +457,9 @@ fn an_unavailable_producer_id_is_a_retriable_error() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     shell.has_ids = false;
     shell.fail_over();
-    let answer = shell.call(init(ID, Producer::NONE));
-    assert_eq!(code(&answer), ErrorCode::CoordinatorLoadInProgress);
+    let response = shell.call(init(ID, Producer::NONE));
+    assert_eq!(code(&response), ErrorCode::CoordinatorLoadInProgress);
     let (first, count) = (ProducerId(9), 1);
-    shell.give(millrace_transactions::Input::ProducerIds { first, count });
+    shell.handle_input(millrace_transactions::Input::ProducerIds { first, count });
     assert_eq!(initialized(&mut shell, ID, Producer::NONE), producer(9, 0));
 }

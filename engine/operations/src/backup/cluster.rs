@@ -14,7 +14,7 @@ use millrace_model::is_internal_topic;
 use millrace_replication::cluster::{
     Command, DeletedTopic, DeletionStage, RemoteChange, TIERED_STORAGE,
 };
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::descriptor::TopicState;
 use millrace_shard::shard::tiering::document::{self, StoreError};
@@ -39,15 +39,15 @@ struct Snapshots {
 }
 
 impl Snapshots {
-    async fn read(bucket: &dyn Bucket, generation: u64) -> Result<Self, Refusal> {
+    async fn read(bucket: &dyn Bucket, generation: u64) -> Result<Self, Rejection> {
         let (key, mut warnings) = (MetadataSnapshot::key(generation), Vec::new());
         let metadata = match document::read(bucket, &key).await {
-            Err(StoreError::Refused(why)) if is_damage(&why) => Err(why),
+            Err(StoreError::Rejected(reason)) if is_damage(&reason) => Err(reason),
             result => result?.ok_or_else(|| format!("the object `{key}` is missing")),
         };
-        let metadata = metadata.unwrap_or_else(|why| {
+        let metadata = metadata.unwrap_or_else(|reason| {
             warnings.push(format!(
-                "users, ACLs, quotas, dynamic settings and untiered topics are not restored: {why}"
+                "users, ACLs, quotas, dynamic settings and untiered topics are not restored: {reason}"
             ));
             MetadataSnapshot::default()
         });
@@ -87,12 +87,14 @@ pub(super) async fn restore(
     shard: &Rc<Shard>,
     target: &ClusterTarget,
     intent: Intent,
-) -> Result<RestoreReport, Refusal> {
+) -> Result<RestoreReport, Rejection> {
     let bucket = &*shard.require_bucket()?;
     let nothing = || invalid("the store holds no other cluster; check remote.storage.url");
     let found: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
-        Err(StoreError::Refused(why)) if is_damage(&why) => {
-            return Err(invalid(format!("{why}; to restore without it, delete it")));
+        Err(StoreError::Rejected(reason)) if is_damage(&reason) => {
+            return Err(invalid(format!(
+                "{reason}; to restore without it, delete it"
+            )));
         }
         result => result?,
     };
@@ -100,7 +102,7 @@ pub(super) async fn restore(
         Some(store) => store,
         None => infer_store(bucket).await?.ok_or_else(nothing)?,
     };
-    let is_ours = store.founding == shard.founding()?.to_string();
+    let is_ours = store.founding == shard.founding_id()?.to_string();
     let stored: Option<RestorePlan> = match is_ours {
         true => document::read(bucket, &RestorePlan::key(store.generation)).await?,
         false => None,
@@ -183,7 +185,7 @@ async fn infer_store(bucket: &dyn Bucket) -> Result<Option<StoreRecord>, StoreEr
 }
 
 /// Checks that this cluster can take the stored one, before that is fenced.
-async fn check(shard: &Shard, snapshots: &Snapshots, plan: &RestorePlan) -> Result<(), Refusal> {
+async fn check(shard: &Shard, snapshots: &Snapshots, plan: &RestorePlan) -> Result<(), Rejection> {
     let (cluster, stored) = (shard.metadata().cluster().clone(), snapshots.summary());
     if let Some(topic) = cluster.topics().find(|it| !is_internal_topic(&it.name)) {
         return Err(invalid(format!(
@@ -210,12 +212,12 @@ async fn take_over(
     store: StoreRecord,
     source: u64,
 ) -> Result<StoreRecord, StoreError> {
-    let founding = shard.founding()?.to_string();
-    if store.founding == founding {
+    let founding_id = shard.founding_id()?.to_string();
+    if store.founding == founding_id {
         return Ok(store);
     }
     let next = StoreRecord {
-        founding,
+        founding: founding_id,
         cluster_id: shard.cluster_id().to_owned(),
         generation: store.generation.saturating_add(1),
         restoring: Some(source),
@@ -243,7 +245,7 @@ async fn fence(
     owner: Owner,
     snapshots: &Snapshots,
     target: &ClusterTarget,
-) -> Result<RestorePlan, Refusal> {
+) -> Result<RestorePlan, Rejection> {
     // The plan compares the topics' former defaults with the restored ones.
     let settings = snapshots
         .commands
@@ -270,7 +272,7 @@ async fn load(
     store: StoreRecord,
     snapshots: Snapshots,
     plan: &RestorePlan,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let generation = store.generation;
     let access = snapshots
         .commands
@@ -319,7 +321,7 @@ async fn topic_commands<'a>(
     shard: &Shard,
     plan: &'a RestorePlan,
     generation: u64,
-) -> Result<Vec<(&'a TopicPlan, Command)>, Refusal> {
+) -> Result<Vec<(&'a TopicPlan, Command)>, Rejection> {
     let (mut cluster, mut commands, mut pace) =
         (topic::projection(shard)?, Vec::new(), shard.pace());
     for topic in &plan.topics {
@@ -336,7 +338,7 @@ async fn topic_commands<'a>(
 async fn propose_all(
     shard: &Shard,
     commands: impl Iterator<Item = Command>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     try_all(commands.map(|it| shard.controller().propose(it)))
         .await
         .map(drop)
@@ -362,12 +364,12 @@ fn deletion(plan: &TopicPlan, generation: u64) -> DeletedTopic {
     }
 }
 
-fn interrupted(refusal: Refusal) -> Refusal {
-    Refusal::new(
-        refusal.code,
+fn interrupted(rejection: Rejection) -> Rejection {
+    Rejection::new(
+        rejection.code,
         format!(
             "{}; the restore is unfinished, and continues when you repeat it",
-            refusal.message
+            rejection.message
         ),
     )
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, Timestamp, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{DeletedTopic, DeletionStage, RemoteChange};
 use millrace_runtime::sleep;
 use millrace_shard::clock;
@@ -20,7 +20,7 @@ use millrace_tier::{Bucket, Owner, Priority, keys, load_head, purge, tombstone};
 use super::{Backups, RETRY_PAUSE, Task, heads, is_responsible, report, try_all};
 
 /// Bounds the delay after a jump of the clock.
-const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
+const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// The time of each topic's second purge, which removes what former leaders wrote late.
 type SecondPurges = BTreeMap<TopicId, Timestamp>;
@@ -38,16 +38,12 @@ pub(super) async fn run(shard: Rc<Shard>) {
         for topic in cluster.deleted_topics() {
             let due = purge_time(&shard, topic).or_else(|| second.get(&topic.id).copied());
             let due = due.filter(|at| *at > clock::timestamp());
-            pauses.push(
-                due.and_then(clock::until)
-                    .unwrap_or(retry)
-                    .min(LONGEST_PAUSE),
-            );
+            pauses.push(due.and_then(clock::until).unwrap_or(retry).min(MAX_PAUSE));
             if due.is_none() && is_responsible(&shard) {
                 result = advance(&shard, topic, &mut second).await.and(result);
             }
             if result.as_ref().is_err_and(|it| {
-                it.code == ErrorCode::KafkaStorageError || shard.store_refusal().is_some()
+                it.code == ErrorCode::KafkaStorageError || shard.store_rejection().is_some()
             }) {
                 break;
             }
@@ -76,7 +72,7 @@ async fn advance(
     shard: &Shard,
     topic: &DeletedTopic,
     second: &mut SecondPurges,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (bucket, owner) = (
         &*shard.require_bucket()?,
         shard.owner_in(&shard.verify_store().await?)?,
@@ -85,7 +81,7 @@ async fn advance(
         return Ok(());
     }
     let partitions =
-        heads::logs(topic.id, topic.partitions).map(|log| heads::authority(log, owner));
+        heads::logs(topic.id, topic.partitions).map(|log| heads::change_author(log, owner));
     let stage = match topic.stage {
         DeletionStage::Pending => {
             write_descriptor(shard, topic.id, owner).await?;
@@ -126,7 +122,7 @@ async fn advance(
     };
     match shard.controller().propose(change.into()).await {
         // The topic was restored, or another broker finished the purge.
-        Err(refusal) if refusal.code == ErrorCode::UnknownTopicId => Ok(()),
+        Err(rejection) if rejection.code == ErrorCode::UnknownTopicId => Ok(()),
         result => result.map(drop),
     }
 }
@@ -134,7 +130,7 @@ async fn advance(
 /// Fails if the store shows a restore of the topic, which older metadata does not record.
 async fn check_not_restored(bucket: &dyn Bucket, topic: &DeletedTopic) -> Result<(), StoreError> {
     let check = async |log| match load_head(bucket, log, Priority::Background).await? {
-        Some(head) if head.is_live_after(topic.epoch) => Err(StoreError::Refused(format!(
+        Some(head) if head.is_live_after(topic.epoch) => Err(StoreError::Rejected(format!(
             "topic `{0}` was restored after the deletion that the metadata records, so its objects are kept; run `millctl storage restore-topic {0}`",
             topic.name
         ))),

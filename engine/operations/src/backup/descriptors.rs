@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millrace_console::restore::{StoredTopic, StoredTopics};
 use millrace_model::TopicId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::descriptor::{Descriptor, TopicState};
 use millrace_shard::shard::tiering::document::{self, StoreError};
@@ -68,7 +68,7 @@ pub(super) async fn ids(bucket: &dyn Bucket) -> Result<BTreeSet<TopicId>, StoreE
 }
 
 /// Returns a store of `remote.storage.sources`, or the cluster's own.
-pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucket>, Refusal> {
+pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucket>, Rejection> {
     let Some(name) = source else {
         return Ok(shard.require_bucket()?);
     };
@@ -87,7 +87,7 @@ pub(super) async fn list(
     shard: &Shard,
     source: Option<&str>,
     after: Option<&str>,
-) -> Result<StoredTopics, Refusal> {
+) -> Result<StoredTopics, Rejection> {
     let (bucket, is_own) = (bucket(shard, source)?, source.is_none());
     let after = after.map(parse_id).transpose()?;
     let mut ids = ids(&*bucket).await?;
@@ -144,7 +144,7 @@ pub(super) async fn list(
     })
 }
 
-pub(super) fn parse_id(text: &str) -> Result<TopicId, Refusal> {
+pub(super) fn parse_id(text: &str) -> Result<TopicId, Rejection> {
     text.parse::<TopicId>()
         .map_err(|error| invalid(error.to_string()))
 }

@@ -7,7 +7,7 @@ use millrace_model::{LogId, PartitionId, TopicId};
 use millrace_shard::clock;
 use millrace_shard::shard::tiering::document::StoreError;
 use millrace_tier::{
-    Authority, Bucket, Head, KnownState, Owner, Priority, ReadCache, TierError, keys, load_head,
+    Bucket, ChangeAuthor, Head, KnownState, Owner, Priority, ReadCache, TierError, keys, load_head,
     preview_head, rebuild_head, take_over_once,
 };
 use serde::{Deserialize, Serialize};
@@ -52,8 +52,8 @@ pub(super) async fn load(
     owner: Option<Owner>,
 ) -> Result<HeadSummary, StoreError> {
     match retry(RESTORE_TIMEOUT, || load_once(bucket, log, owner)).await {
-        Err(StoreError::Refused(why)) => Ok(HeadSummary {
-            failure: Some(why),
+        Err(StoreError::Rejected(reason)) => Ok(HeadSummary {
+            failure: Some(reason),
             ..HeadSummary::default()
         }),
         result => result,
@@ -74,12 +74,12 @@ async fn load_once(
     let is_rebuilt = intact.is_none() && !stored.is_empty();
     let head = match (owner, intact) {
         (Some(owner), _) => {
-            match rebuild_head(cache, authority(log, owner), &KnownState::default()).await {
+            match rebuild_head(cache, change_author(log, owner), &KnownState::default()).await {
                 // A head that its former owner still replaces is current.
                 Ok(_) | Err(TierError::Superseded) => {}
                 Err(error) => return Err(error.into()),
             }
-            take_over_once(cache, authority(log, owner)).await?
+            take_over_once(cache, change_author(log, owner)).await?
         }
         (None, Some(head)) => head,
         (None, None) if is_rebuilt => preview_head(cache, log, clock::timestamp())
@@ -116,8 +116,8 @@ async fn stored_keys(bucket: &dyn Bucket, log: LogId) -> Result<BTreeSet<String>
         .collect())
 }
 
-pub(super) fn authority(log: LogId, owner: Owner) -> Authority {
-    Authority {
+pub(super) fn change_author(log: LogId, owner: Owner) -> ChangeAuthor {
+    ChangeAuthor {
         log,
         owner,
         nonce: millrace_runtime::random(),

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::is_internal_topic;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, Cluster, Command, ConfigChange, CredentialChange, NamedKind, QuotaChange,
 };
 use millrace_replication::quorum::Index;
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::tiering::descriptor::{
     Descriptor, Revision, SettingValues, TopicRecord, TopicState, retention_defaults,
 };
@@ -59,7 +59,7 @@ impl MetadataSnapshot {
             + cluster.acls().len()
             + cluster.users().len()
             + cluster.quotas().len();
-        beside(items, move || Self {
+        offload(items, move || Self {
             revision: Revision {
                 generation: 0,
                 index: cluster.applied().0,
@@ -75,7 +75,7 @@ impl MetadataSnapshot {
     }
 
     /// Stores the snapshot and the descriptors of changed topics, unless the store's are newer.
-    pub(super) async fn write(mut self, shard: &Shard, generation: u64) -> Result<(), Refusal> {
+    pub(super) async fn write(mut self, shard: &Shard, generation: u64) -> Result<(), Rejection> {
         let (bucket, key) = (&*shard.require_bucket()?, Self::key(generation));
         self.revision.generation = generation;
         let stored: Option<Self> = document::read(bucket, &key).await?;
@@ -96,7 +96,7 @@ impl MetadataSnapshot {
             Some(async move {
                 match retry(RESTORE_TIMEOUT, || descriptor.write(bucket, id)).await {
                     // The topic's uploads report this. It must not stop the snapshots of all others.
-                    Err(StoreError::Refused(_)) => Ok(()),
+                    Err(StoreError::Rejected(_)) => Ok(()),
                     result => result,
                 }
             })
@@ -111,7 +111,7 @@ impl MetadataSnapshot {
     }
 
     /// Decodes the commands, and rejects any of a kind that snapshots do not contain.
-    pub(super) fn commands(&self) -> Result<Vec<Command>, Refusal> {
+    pub(super) fn commands(&self) -> Result<Vec<Command>, Rejection> {
         let decode =
             |text: &String| match Command::from_bytes(&BASE64_STANDARD.decode(text).ok()?).ok()? {
                 command @ (Command::AlterNamedConfigs { .. }
@@ -137,7 +137,7 @@ pub(super) struct MetadataWriter {
 }
 
 impl MetadataWriter {
-    pub(super) async fn write_if_changed(&mut self, shard: &Shard) -> Result<(), Refusal> {
+    pub(super) async fn write_if_changed(&mut self, shard: &Shard) -> Result<(), Rejection> {
         if !is_responsible(shard) {
             *self = Self::default();
             return Ok(());
@@ -150,7 +150,7 @@ impl MetadataWriter {
             return Ok(());
         }
         let snapshot = MetadataSnapshot::take(shard).await;
-        let (digest, snapshot) = beside(snapshot.items(), move || {
+        let (digest, snapshot) = offload(snapshot.items(), move || {
             (Some(digest(&snapshot.contents())), snapshot)
         })
         .await;

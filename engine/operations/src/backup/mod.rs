@@ -30,16 +30,16 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::join;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 use millrace_tier::document::DocumentError;
 
-pub use requests::{answer, answer_json, authorize};
+pub use requests::{authorize, handle_request, respond_json};
 
 /// Maximum concurrent requests of one task.
 const CONCURRENCY: usize = 64;
@@ -55,7 +55,7 @@ const RESTORE_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub struct Backups {
     /// Notified when deleted topics, brokers or settings have changed.
-    changed: Notice,
+    changed: Notify,
     /// The current failure of each [`Task`].
     failures: RefCell<[Option<String>; 2]>,
     job: RefCell<Option<Rc<requests::Job>>>,
@@ -84,7 +84,7 @@ impl Service for Backups {
         self.changed.notify();
     }
 
-    fn clock_turned(&self) {
+    fn clock_advanced(&self) {
         self.changed.notify();
     }
 }
@@ -105,7 +105,7 @@ async fn write_snapshots(shard: Rc<Shard>) {
     loop {
         let changed = shard.service::<Backups>().changed.notified();
         let round = async {
-            if !is_verified || shard.store_refusal().is_some() {
+            if !is_verified || shard.store_rejection().is_some() {
                 shard.verify_store().await?;
                 is_verified = true;
             }
@@ -124,7 +124,7 @@ async fn write_snapshots(shard: Rc<Shard>) {
 
 /// Returns the generation in which snapshots are written. An unfinished restore suspends them,
 /// because the cluster is incomplete.
-async fn snapshot_generation(shard: &Shard) -> Result<u64, Refusal> {
+async fn snapshot_generation(shard: &Shard) -> Result<u64, Rejection> {
     let store = shard.verify_store().await?;
     match store.restoring {
         None => Ok(store.generation),
@@ -135,7 +135,7 @@ async fn snapshot_generation(shard: &Shard) -> Result<u64, Refusal> {
 }
 
 /// Publishes a task's result for the health checks, and logs the start of a failure.
-fn report(shard: &Shard, task: Task, result: &Result<(), Refusal>) {
+fn report(shard: &Shard, task: Task, result: &Result<(), Rejection>) {
     let action = match task {
         Task::Snapshots => "write snapshots to the store",
         Task::Deletions => "remove a deleted topic from the store",
@@ -176,7 +176,7 @@ async fn try_all<T, E>(
 }
 
 /// Repeats a step while the store is unavailable, for up to `timeout` after the first failure.
-async fn retry<T, E: Clone + Into<Refusal>, F: Future<Output = Result<T, E>>>(
+async fn retry<T, E: Clone + Into<Rejection>, F: Future<Output = Result<T, E>>>(
     timeout: Duration,
     step: impl Fn() -> F,
 ) -> Result<T, E> {
@@ -193,8 +193,8 @@ async fn retry<T, E: Clone + Into<Refusal>, F: Future<Output = Result<T, E>>>(
 }
 
 /// Returns whether a document is unreadable because of damage, and not because of a later format.
-fn is_damage(why: &str) -> bool {
-    why.ends_with(&DocumentError::Damaged.to_string())
+fn is_damage(reason: &str) -> bool {
+    reason.ends_with(&DocumentError::Damaged.to_string())
 }
 
 /// Returns a hash that detects changes within one process.
@@ -204,6 +204,6 @@ fn digest(value: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: impl Into<String>) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, message)
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, LogId, PartitionId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
@@ -76,7 +76,7 @@ pub(super) struct OffsetsWriter(BTreeMap<LogId, (CoordinatorPosition, u64)>);
 
 impl OffsetsWriter {
     /// Writes the snapshots of this broker's coordinators whose offsets have changed.
-    pub(super) async fn write_changed(&mut self, shard: &Rc<Shard>) -> Result<(), Refusal> {
+    pub(super) async fn write_changed(&mut self, shard: &Rc<Shard>) -> Result<(), Rejection> {
         let positions = shard
             .on_all(async |shard: Rc<Shard>| backup::positions(&shard))
             .await;
@@ -136,8 +136,8 @@ pub(super) async fn read(
     });
     for result in join::all(reads, CONCURRENCY).await {
         match result {
-            Err(StoreError::Refused(why)) if is_damage(&why) => warnings.push(format!(
-                "some groups are not restored, and may skip records unless you set their offsets: {why}"
+            Err(StoreError::Rejected(reason)) if is_damage(&reason) => warnings.push(format!(
+                "some groups are not restored, and may skip records unless you set their offsets: {reason}"
             )),
             result => groups.extend(result?.unwrap_or_default().groups),
         }
@@ -173,7 +173,7 @@ pub(super) async fn restore(
     generation: u64,
     groups: Vec<GroupBackup>,
     topics: &[TopicPlan],
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let topics = &BTreeMap::from_iter(topics.iter().map(|it| (it.id.to_string(), it)));
     let queues = groups.iter().flat_map(|it| {
         let topics = it.share_topics.iter().filter_map(move |id| topics.get(id));
@@ -205,7 +205,7 @@ pub(super) async fn restore(
 }
 
 /// Starts a share group at the first record, because its state does not reach the store.
-async fn rewind(shard: &Rc<Shard>, group: &str, plan: &TopicPlan) -> Result<(), Refusal> {
+async fn rewind(shard: &Rc<Shard>, group: &str, plan: &TopicPlan) -> Result<(), Rejection> {
     let attempt = async || {
         let logs = heads::logs(plan.id, plan.topic.partitions);
         let starts = logs.map(|log| (log.into(), PeerStart::Earliest)).collect();
@@ -224,7 +224,7 @@ async fn commit(
     shard: &Rc<Shard>,
     queries: &Rc<ClusterQueries>,
     part: GroupBackup,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let attempt = async || match Groups::of(shard).coordinator_of(&part.group).await? {
         broker if broker == shard.broker() => backup::import(shard, part.clone()).await,
@@ -239,23 +239,23 @@ async fn commit(
 
 async fn until_committed(
     group: &str,
-    attempt: impl AsyncFn() -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
+    attempt: impl AsyncFn() -> Result<(), Rejection>,
+) -> Result<(), Rejection> {
     let started = now();
-    while let Err(Refusal { code, message }) = attempt().await {
+    while let Err(Rejection { code, message }) = attempt().await {
         if elapsed(started) >= COMMIT_TIMEOUT
             || !(code.is_retriable() || code == ErrorCode::BrokerNotAvailable)
         {
-            let why = match code {
+            let reason = match code {
                 ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup => {
                     "it has members, which must be stopped"
                 }
                 _ => &message,
             };
             let group = group.escape_debug();
-            return Err(Refusal::new(
+            return Err(Rejection::new(
                 code,
-                format!("cannot restore the offsets of group `{group}`: {why}"),
+                format!("cannot restore the offsets of group `{group}`: {reason}"),
             ));
         }
         sleep(COMMIT_PAUSE).await;

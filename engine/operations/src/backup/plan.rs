@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_controller::random_topic_id;
 use millrace_model::{ErrorCode, TIERING_ACTIVATED, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::descriptor::{Revision, TopicRecord, TopicState};
 use millrace_shard::shard::tiering::document::{Document, StoreError};
@@ -42,14 +42,14 @@ impl RestorePlan {
         format!("{}/restore", keys::cluster(generation))
     }
 
-    /// Selects the `wanted` topics, or all, from the snapshot and the descriptors. With an `owner`,
+    /// Selects the `requested` topics, or all, from the snapshot and the descriptors. With an `owner`,
     /// also fences the descriptors.
     pub(super) async fn select(
         shard: &Shard,
         snapshot: &MetadataSnapshot,
-        wanted: &[String],
+        requested: &[String],
         owner: Option<Owner>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let bucket = &*shard.require_bucket()?;
         let (ids, fence) = (
             descriptors::ids(bucket).await?,
@@ -59,20 +59,20 @@ impl RestorePlan {
         let (mut plan, mut names) = (Self::default(), BTreeSet::new());
         for id in ids.into_iter().filter(|id| !stored.topics.contains_key(id)) {
             let (key, damage) = (keys::topic(id), stored.damaged.get(&id));
-            let why = damage
+            let reason = damage
                 .cloned()
                 .unwrap_or_else(|| format!("the object `{key}` is missing"));
             let Some(topic) = snapshot
                 .topics
                 .get(&id.to_string())
-                .filter(|_| damage.is_none_or(|why| is_damage(why)))
+                .filter(|_| damage.is_none_or(|reason| is_damage(reason)))
             else {
                 plan.warnings
-                    .push(format!("a topic is not restored: {why}"));
+                    .push(format!("a topic is not restored: {reason}"));
                 continue;
             };
             plan.warnings.push(format!(
-                "topic `{}` is taken from the last snapshot: {why}",
+                "topic `{}` is taken from the last snapshot: {reason}",
                 topic.name
             ));
             if damage.is_some() && owner.is_some() {
@@ -89,7 +89,7 @@ impl RestorePlan {
             };
             if state != TopicState::Live {
                 plan.deleted.push(topic);
-            } else if !wanted.is_empty() && !wanted.contains(&name) {
+            } else if !requested.is_empty() && !requested.contains(&name) {
                 plan.omitted.push(topic);
             } else if names.insert(name.replace('_', ".")) {
                 plan.add(topic)?;
@@ -100,12 +100,12 @@ impl RestorePlan {
                 plan.omitted.push(topic);
             }
         }
-        if let Some(name) = wanted
+        if let Some(name) = requested
             .iter()
             .find(|name| plan.topics.iter().all(|it| it.topic.name != **name))
         {
             let message = format!("the store has no topic `{}`", name.escape_debug());
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         plan.topics.sort_by(|a, b| a.topic.name.cmp(&b.topic.name));
         for topic in &mut plan.topics {
@@ -122,7 +122,7 @@ impl RestorePlan {
         &mut self,
         shard: &Shard,
         owner: Option<Owner>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let bucket = &*shard.require_bucket()?;
         let all = self
             .topics
@@ -178,7 +178,7 @@ impl RestorePlan {
         groups.retain(|it| !it.offsets.is_empty() || !it.share_topics.is_empty());
     }
 
-    fn add(&mut self, mut plan: TopicPlan) -> Result<(), Refusal> {
+    fn add(&mut self, mut plan: TopicPlan) -> Result<(), Rejection> {
         if !plan.topic.is_tiered() && !plan.topic.is_read_only() {
             self.warnings.push(format!(
                 "topic `{}` was not tiered and is restored without records",
@@ -188,8 +188,9 @@ impl RestorePlan {
         if !plan.topic.is_tiered() && plan.topic.was_tiered() {
             // The empty topic starts at offset 0, so it cannot continue its former heads.
             self.deleted.push(plan.clone());
-            plan.id = random_topic_id()
-                .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+            plan.id = random_topic_id().map_err(|error| {
+                Rejection::new(ErrorCode::UnknownServerError, error.to_string())
+            })?;
             plan.topic.overrides.remove(TIERING_ACTIVATED);
         }
         self.topics.push(plan);
@@ -201,7 +202,7 @@ impl RestorePlan {
 fn newest_first(
     snapshot: &MetadataSnapshot,
     stored: Descriptors,
-) -> Result<Vec<(TopicId, TopicRecord)>, Refusal> {
+) -> Result<Vec<(TopicId, TopicRecord)>, Rejection> {
     let mut all: Vec<(Revision, TopicId, TopicRecord)> = Vec::new();
     all.extend(
         stored
@@ -213,7 +214,10 @@ fn newest_first(
         all.push((snapshot.revision, parse_id(id)?, topic.clone()));
     }
     all.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
-    let later = stored.damaged.iter().filter(|(_, why)| !is_damage(why));
+    let later = stored
+        .damaged
+        .iter()
+        .filter(|(_, reason)| !is_damage(reason));
     let mut seen = BTreeSet::from_iter(later.map(|(id, _)| *id));
     Ok(all
         .into_iter()

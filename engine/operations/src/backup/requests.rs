@@ -8,12 +8,12 @@ use futures_lite::future::or;
 use millrace_console::restore::{RestoreReport, RestoreRequest, RestoreState, RestoreTarget};
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::clock;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use serde::Serialize;
 
@@ -32,8 +32,8 @@ pub(super) struct Job {
     id: u64,
     target: RestoreTarget,
     intent: Intent,
-    result: OnceCell<Result<RestoreReport, Refusal>>,
-    finished: Notice,
+    result: OnceCell<Result<RestoreReport, Rejection>>,
+    finished: Notify,
 }
 
 /// The response to a [`RestoreRequest`].
@@ -45,22 +45,22 @@ enum RestoreResponse {
 }
 
 /// Requires ALTER on the cluster, because a store holds the records of every topic.
-pub fn authorize(caller: &Caller<'_>) -> Result<(), Refusal> {
+pub fn authorize(caller: &Caller<'_>) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)
 }
 
-/// Like [`answer`], with the request and the response in JSON.
+/// Like [`handle_request`], with the request and the response in JSON.
 #[boxed]
-pub async fn answer_json(
+pub async fn respond_json(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: &str,
-) -> Result<String, Refusal> {
+) -> Result<String, Rejection> {
     authorize(caller)?;
     let request = serde_json::from_str(request)
         .map_err(|error| invalid(format!("invalid request: {error}")))?;
     Ok(
-        serde_json::to_string(&answer(shard, caller, request).await?)
+        serde_json::to_string(&handle_request(shard, caller, request).await?)
             .expect("all map keys are strings"),
     )
 }
@@ -69,11 +69,11 @@ pub async fn answer_json(
 ///
 /// # Errors
 /// The caller is not authorized, the store cannot be used, or the restore has failed.
-pub async fn answer(
+pub async fn handle_request(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: RestoreRequest,
-) -> Result<impl Serialize + use<>, Refusal> {
+) -> Result<impl Serialize + use<>, Rejection> {
     authorize(caller)?;
     shard.check_joined()?;
     let (job, from) = match request {
@@ -124,7 +124,7 @@ fn audit(shard: &Shard, caller: &Caller<'_>, target: &RestoreTarget) {
 
 /// Starts a job, or joins an equal one that is running. Returns its ID.
 #[inline(never)]
-fn start(shard: &Rc<Shard>, target: RestoreTarget, intent: Intent) -> Result<u64, Refusal> {
+fn start(shard: &Rc<Shard>, target: RestoreTarget, intent: Intent) -> Result<u64, Rejection> {
     match &target {
         RestoreTarget::Cluster(_) => drop(shard.require_bucket()?),
         RestoreTarget::Topic(target) => topic::check(shard, target)?,
@@ -144,7 +144,7 @@ fn start(shard: &Rc<Shard>, target: RestoreTarget, intent: Intent) -> Result<u64
         target,
         intent,
         result: OnceCell::new(),
-        finished: Notice::default(),
+        finished: Notify::default(),
     });
     *last = Some(Rc::clone(&job));
     drop(last);
@@ -173,17 +173,17 @@ async fn run(shard: Rc<Shard>, job: Rc<Job>) {
             partitions = report.partitions.len(),
             "a restore has finished"
         ),
-        (Err(refusal), _) => millrace_log::warn!(%refusal, "a restore has failed"),
+        (Err(rejection), _) => millrace_log::warn!(refusal = %rejection, "a restore has failed"),
     }
     job.finished.notify();
 }
 
 /// Waits briefly for a job, and returns a page of its report.
-async fn page(shard: &Shard, id: u64, from: usize) -> Result<RestoreReport, Refusal> {
+async fn page(shard: &Shard, id: u64, from: usize) -> Result<RestoreReport, Rejection> {
     let job = shard.service::<Backups>().job.borrow().clone();
     let Some(job) = job.filter(|it| it.id == id) else {
         let message = "this broker does not know the restore; start it again";
-        return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
+        return Err(Rejection::new(ErrorCode::ResourceNotFound, message));
     };
     if job.result.get().is_none() {
         or(job.finished.notified(), sleep(WAIT)).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_console::restore::{RestoreReport, RestoredPartition, TopicTarget};
 use millrace_model::{ErrorCode, LeaderEpoch, TIERING_SOURCE, TopicId, TopicName};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Cluster, ClusterRequest, ClusterTopic, Command, DeletionStage, ElectionKind, LeaderRecovery,
     RemoteChange, TIERED_STORAGE,
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptors::{self, Descriptors, parse_id};
 use super::heads::{self, HeadSummary};
 use super::{RESTORE_TIMEOUT, invalid, try_all};
-use crate::operations::cluster::ELECTIONS_A_COMMAND;
+use crate::operations::cluster::ELECTIONS_PER_COMMAND;
 use crate::operations::{Intent, as_text, topics};
 
 /// The distance from the leader epochs in the store to those of a restored topic. Clients may have
@@ -46,7 +46,7 @@ pub(super) struct TopicPlan {
 impl TopicPlan {
     /// Returns the first leader epoch in a cluster of this generation.
     pub(super) fn epoch(&self, generation: u64) -> LeaderEpoch {
-        let least = u32::try_from(generation)
+        let min = u32::try_from(generation)
             .unwrap_or(u32::MAX)
             .saturating_mul(EPOCH_GAP);
         let above_heads = self
@@ -54,8 +54,8 @@ impl TopicPlan {
             .iter()
             .map(|it| it.leader_epoch.saturating_add(EPOCH_GAP));
         LeaderEpoch(match self.topic.is_read_only() {
-            true => READ_ONLY_EPOCH.saturating_add(least),
-            false => above_heads.fold(least, u32::max),
+            true => READ_ONLY_EPOCH.saturating_add(min),
+            false => above_heads.fold(min, u32::max),
         })
     }
 
@@ -69,9 +69,9 @@ impl TopicPlan {
         }
         let (name, mut warnings) = (&self.topic.name, Vec::new());
         for (partition, head) in heads.iter().enumerate() {
-            if let Some(why) = &head.failure {
+            if let Some(reason) = &head.failure {
                 warnings.push(format!(
-                    "partition {name}-{partition} is unavailable: {why}; a cluster restore sets its group offsets to 0, so reset them before consumers resume"
+                    "partition {name}-{partition} is unavailable: {reason}; a cluster restore sets its group offsets to 0, so reset them before consumers resume"
                 ));
             }
             if let Some(key) = &head.rebuilt {
@@ -140,7 +140,7 @@ impl TopicPlan {
     }
 
     /// Validates and places the topic in `cluster`, and returns the command that creates it.
-    pub(super) fn command(&self, cluster: &Cluster, generation: u64) -> Result<Command, Refusal> {
+    pub(super) fn command(&self, cluster: &Cluster, generation: u64) -> Result<Command, Rejection> {
         let request = ClusterRequest::CreateTopic {
             name: self.topic.name.clone(),
             id: self.id,
@@ -176,12 +176,12 @@ impl TopicPlan {
 }
 
 /// Validates a request without using the store.
-pub(super) fn check(shard: &Shard, target: &TopicTarget) -> Result<(), Refusal> {
+pub(super) fn check(shard: &Shard, target: &TopicTarget) -> Result<(), Rejection> {
     descriptors::bucket(shard, target.source.as_deref())?;
     TopicName::parse(&target.topic)
-        .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+        .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
     let name = target.new_name.as_ref().unwrap_or(&target.topic);
-    topics::refuse_metadata(name)?;
+    topics::reject_metadata(name)?;
     shard.metadata().cluster().check_new_name(name)
 }
 
@@ -189,7 +189,7 @@ pub(super) async fn restore(
     shard: &Shard,
     target: &TopicTarget,
     intent: Intent,
-) -> Result<RestoreReport, Refusal> {
+) -> Result<RestoreReport, Rejection> {
     let bucket = descriptors::bucket(shard, target.source.as_deref())?;
     let generation = match target.source {
         Some(_) => 0,
@@ -246,7 +246,7 @@ fn outdated_deletion(cluster: &Cluster, plan: &TopicPlan) -> Option<Command> {
 }
 
 /// Returns a copy of the metadata at the feature level of a restore.
-pub(super) fn projection(shard: &Shard) -> Result<Cluster, Refusal> {
+pub(super) fn projection(shard: &Shard) -> Result<Cluster, Rejection> {
     let mut cluster = shard.metadata().cluster().clone();
     if cluster.feature_level() < TIERED_STORAGE {
         cluster.apply(
@@ -260,15 +260,18 @@ pub(super) fn projection(shard: &Shard) -> Result<Cluster, Refusal> {
 }
 
 /// Proposes a topic's command, which the controller may send twice.
-pub(super) async fn create(shard: &Shard, id: TopicId, command: Command) -> Result<(), Refusal> {
+pub(super) async fn create(shard: &Shard, id: TopicId, command: Command) -> Result<(), Rejection> {
     match shard.controller().propose(command).await {
-        Err(refusal) if shard.metadata().cluster().topic(id).is_none() => Err(refusal),
+        Err(rejection) if shard.metadata().cluster().topic(id).is_none() => Err(rejection),
         _ => Ok(()),
     }
 }
 
 /// Waits until all partitions with a readable head accept reads and writes.
-pub(super) async fn until_ready(shard: &Shard, mut topics: Vec<&TopicPlan>) -> Result<(), Refusal> {
+pub(super) async fn until_ready(
+    shard: &Shard,
+    mut topics: Vec<&TopicPlan>,
+) -> Result<(), Rejection> {
     let (mut fewest, mut since) = (usize::MAX, now());
     loop {
         let (cluster, mut waiting) = (shard.metadata().cluster().clone(), 0);
@@ -288,7 +291,7 @@ pub(super) async fn until_ready(shard: &Shard, mut topics: Vec<&TopicPlan>) -> R
             let message = format!(
                 "the topics were created, but {waiting} partitions are not ready; their brokers keep trying and log the cause"
             );
-            return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+            return Err(Rejection::new(ErrorCode::LeaderNotAvailable, message));
         }
         replace_lost_leaders(shard, &cluster, &topics).await;
         sleep(READY_INTERVAL).await;
@@ -303,7 +306,7 @@ async fn replace_lost_leaders(shard: &Shard, cluster: &Cluster, topics: &[&Topic
         let has_candidate = it.replicas.iter().any(|broker| cluster.is_active(*broker));
         it.leader.is_none() && it.recovery == LeaderRecovery::Recovering && has_candidate
     });
-    let partitions = Vec::from_iter(lost.map(|(log, _)| log).take(ELECTIONS_A_COMMAND));
+    let partitions = Vec::from_iter(lost.map(|(log, _)| log).take(ELECTIONS_PER_COMMAND));
     if !partitions.is_empty() {
         let kind = ElectionKind::Unclean;
         let command = Command::ElectLeaders { kind, partitions };
@@ -324,13 +327,13 @@ fn unready(cluster: &Cluster, topic: &ClusterTopic) -> usize {
 }
 
 /// Finds the one topic in the store that the target names.
-async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicRecord), Refusal> {
+async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicRecord), Rejection> {
     let (bucket, name) = (
         descriptors::bucket(shard, target.source.as_deref())?,
         &target.topic,
     );
-    let wanted = target.id.as_deref().map(parse_id).transpose()?;
-    let is_wanted = |id: &TopicId| wanted.is_none_or(|it| it == *id);
+    let requested = target.id.as_deref().map(parse_id).transpose()?;
+    let is_wanted = |id: &TopicId| requested.is_none_or(|it| it == *id);
     let (cluster, is_own) = (shard.metadata().cluster().clone(), target.source.is_none());
     let is_known = |id: &TopicId| {
         is_own && (cluster.topic(*id).is_some() || cluster.deleted_topic(*id).is_some())
@@ -355,7 +358,7 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
     let mut found = stored.chain(deleted).filter(|(_, it)| is_match(it));
     match (found.next(), found.next()) {
         (Some((id, topic)), None) => match cluster.topic(id) {
-            Some(other) => Err(Refusal::new(
+            Some(other) => Err(Rejection::new(
                 ErrorCode::TopicAlreadyExists,
                 format!("this cluster already has that topic as `{}`", other.name),
             )),
@@ -364,7 +367,7 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
         (Some(_), Some(_)) => Err(invalid(format!(
             "the store has several topics named `{name}`; choose an ID from `millctl storage topics`"
         ))),
-        (None, _) => Err(Refusal::new(
+        (None, _) => Err(Rejection::new(
             ErrorCode::UnknownTopicOrPartition,
             format!(
                 "the store has no usable topic `{name}`; `millctl storage topics` lists its topics"

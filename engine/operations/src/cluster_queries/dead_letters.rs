@@ -11,7 +11,7 @@ use millrace_groups::{
 };
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterQueries, ClusterQuery};
 use crate::coordinator::groups::Groups;
-use crate::operations::progress::refusal;
+use crate::operations::progress::rejection;
 use crate::operations::stored_records::{self, StoredPage, StoredRecord};
 use crate::operations::{Caller, groups};
 
@@ -63,7 +63,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
         from: Option<(u32, Offset)>,
-    ) -> Result<DeadLetterPage, Refusal> {
+    ) -> Result<DeadLetterPage, Rejection> {
         let topic = self.dead_letter_topic(caller, group)?;
         let progress = match self.redrive_coordinator(group).await? {
             None => load_progress(&self.shard, group, &topic).await?,
@@ -114,12 +114,12 @@ impl ClusterQueries {
         &self,
         caller: &Caller<'_>,
         group: &str,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, Rejection> {
         caller.may(Operation::Describe, Resource::group(group))?;
         let Some(topic) = self.shard.share_settings(group).dead_letter_topic else {
             let message =
                 "the group has no dead-letter topic; set errors.deadletterqueue.topic.name";
-            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+            return Err(Rejection::new(ErrorCode::InvalidConfig, message));
         };
         caller.may(Operation::Read, Resource::topic(&topic))?;
         Ok(topic)
@@ -129,7 +129,7 @@ impl ClusterQueries {
     pub(super) async fn redrive_coordinator(
         &self,
         group: &str,
-    ) -> Result<Option<BrokerId>, Refusal> {
+    ) -> Result<Option<BrokerId>, Rejection> {
         let broker = Groups::of(&self.shard)
             .coordinator_of(&progress_group(group))
             .await?;
@@ -153,7 +153,7 @@ impl ClusterQueries {
         self: &Rc<Self>,
         log: LogId,
         from: u64,
-    ) -> Result<StoredPage, Refusal> {
+    ) -> Result<StoredPage, Rejection> {
         match self.leader(log)? {
             None => stored_records::read(&self.shard, log, from).await,
             Some(leader) => {
@@ -196,7 +196,7 @@ pub(super) async fn load_progress(
     shard: &Rc<Shard>,
     group: &str,
     topic: &str,
-) -> Result<BTreeMap<u32, Progress>, Refusal> {
+) -> Result<BTreeMap<u32, Progress>, Rejection> {
     let fetch = Request::FetchOffsets(FetchOffsets {
         group: progress_group(group),
         member: None,
@@ -206,7 +206,7 @@ pub(super) async fn load_progress(
     });
     let offsets = match groups::call(shard, &as_broker(shard), fetch).await {
         Response::Offsets(offsets) => offsets.into_iter().filter(|it| it.topic == topic),
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     let progress = offsets.filter_map(|it| {
         let committed = it.committed?;
@@ -237,7 +237,7 @@ pub(super) async fn store_progress(
     topic: &str,
     partition: u32,
     progress: Progress,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let metadata = progress
         .pending
         .map(|it| format!("{} {}", it.producer_id, it.end));
@@ -260,13 +260,13 @@ pub(super) async fn store_progress(
     });
     match groups::call(shard, &as_broker(shard), commit).await {
         Response::Committed(codes) => match codes.into_iter().find(|it| *it != ErrorCode::None) {
-            Some(code) => Err(Refusal::new(
+            Some(code) => Err(Rejection::new(
                 code,
                 "the progress of the redrive could not be stored",
             )),
             None => Ok(()),
         },
-        other => Err(refusal(other)),
+        other => Err(rejection(other)),
     }
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_macros::boxed;
 use millrace_model::Timestamp;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{overrides, topic_settings_of};
@@ -26,7 +26,7 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         topic: Option<&str>,
-    ) -> Result<(BTreeMap<String, DelayedRecords>, Vec<FailedBroker>), Refusal> {
+    ) -> Result<(BTreeMap<String, DelayedRecords>, Vec<FailedBroker>), Rejection> {
         let (cluster, mut pace) = (self.shard.metadata().cluster().clone(), self.shard.pace());
         let empty = |it: &ClusterTopic| {
             let is_wanted = topic.is_none_or(|name| *name == *it.name)

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
@@ -23,7 +23,7 @@ impl ClusterQueries {
     pub async fn groups(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-    ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Refusal> {
+    ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Rejection> {
         let (coordinators, mut failed_brokers) = self.coordinators();
         let mut all = progress::all(&self.shard, caller).await?;
         let responses = self
@@ -36,8 +36,8 @@ impl ClusterQueries {
                 .flat_map(|(_, response): (_, Vec<_>)| response),
         );
         failed_brokers.extend(responses.1);
-        let places = all.iter_mut().flat_map(|reading| &mut reading.places);
-        failed_brokers.extend(self.find_other_ends(caller, places).await);
+        let partitions = all.iter_mut().flat_map(|reading| &mut reading.places);
+        failed_brokers.extend(self.find_other_ends(caller, partitions).await);
         Ok((all, failed_brokers))
     }
 
@@ -51,13 +51,13 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,
-    ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Refusal> {
+    ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Rejection> {
         let coordinator = self.coordinator(caller, group).await?;
         let mut reading = match coordinator == self.shard.broker() {
             true => progress::one(&self.shard, caller, group).await?,
             false => {
-                let question = ClusterQuery::Group(group.to_owned());
-                self.call(caller, coordinator, &question).await?
+                let query = ClusterQuery::Group(group.to_owned());
+                self.call(caller, coordinator, &query).await?
             }
         };
         let failed_brokers = self.find_other_ends(caller, reading.places.iter_mut());
@@ -75,13 +75,13 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
         offsets: Vec<(String, u32, u64)>,
-    ) -> Result<Vec<ErrorCode>, Refusal> {
+    ) -> Result<Vec<ErrorCode>, Rejection> {
         let (group, coordinator) = (group.to_owned(), self.coordinator(caller, group).await?);
         if coordinator == self.shard.broker() {
             return progress::set_offsets(&self.shard, caller, group, offsets).await;
         }
-        let question = ClusterQuery::Commit(group, offsets);
-        let codes: Vec<i16> = self.call(caller, coordinator, &question).await?;
+        let query = ClusterQuery::Commit(group, offsets);
+        let codes: Vec<i16> = self.call(caller, coordinator, &query).await?;
         Ok(codes.into_iter().map(ErrorCode::from_i16).collect())
     }
 
@@ -94,19 +94,19 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         group: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let coordinator = self.coordinator(caller, group).await?;
         match coordinator == self.shard.broker() {
             true => progress::delete(&self.shard, caller, group.to_owned()).await,
             false => {
-                let question = ClusterQuery::DeleteGroup(group.to_owned());
-                self.call(caller, coordinator, &question).await
+                let query = ClusterQuery::DeleteGroup(group.to_owned());
+                self.call(caller, coordinator, &query).await
             }
         }
     }
 
     /// Returns the broker that coordinates a group, without creating the offsets topic.
-    async fn coordinator(&self, caller: &Caller<'_>, group: &str) -> Result<BrokerId, Refusal> {
+    async fn coordinator(&self, caller: &Caller<'_>, group: &str) -> Result<BrokerId, Rejection> {
         caller.may(Operation::Describe, Resource::group(group))?;
         let has_groups = {
             let cluster = self.shard.metadata().cluster();
@@ -114,7 +114,7 @@ impl ClusterQueries {
         };
         if !has_groups {
             let message = format!("there is no group `{}`", group.escape_debug());
-            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+            return Err(Rejection::new(ErrorCode::GroupIdNotFound, message));
         }
         Groups::of(&self.shard).coordinator_of(group).await
     }
@@ -143,37 +143,39 @@ impl ClusterQueries {
     async fn find_other_ends<'a>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        places: impl Iterator<Item = &'a mut PartitionProgress>,
+        partitions: impl Iterator<Item = &'a mut PartitionProgress>,
     ) -> Vec<FailedBroker> {
         let (mut here, mut by_broker) = (
             Vec::new(),
             HashMap::<_, Vec<&mut PartitionProgress>>::default(),
         );
         let mut pace = self.shard.pace();
-        for place in places.filter(|place| place.end.is_none()) {
+        for partition in partitions.filter(|partition| partition.end.is_none()) {
             pace.step().await;
-            let log = progress::log_of(&self.shard, place);
+            let log = progress::log_of(&self.shard, partition);
             match log.map(|log| self.holder(log)) {
-                Some(Ok(None)) => here.push(place),
-                Some(Ok(Some(broker))) => by_broker.entry(broker).or_default().push(place),
+                Some(Ok(None)) => here.push(partition),
+                Some(Ok(Some(broker))) => by_broker.entry(broker).or_default().push(partition),
                 _ => {}
             }
         }
         if !here.is_empty() {
             progress::find_ends(&self.shard, here.into_iter()).await;
         }
-        let questions = by_broker.iter().map(|(broker, places)| {
-            let places = places.iter().map(|place| PartitionProgress::clone(place));
-            (*broker, ClusterQuery::Ends(places.collect()))
+        let queries = by_broker.iter().map(|(broker, partitions)| {
+            let partitions = partitions
+                .iter()
+                .map(|partition| PartitionProgress::clone(partition));
+            (*broker, ClusterQuery::Ends(partitions.collect()))
         });
-        let questions: Vec<_> = questions.collect();
+        let queries: Vec<_> = queries.collect();
         let (responses, failed_brokers) = self
-            .call_each::<Vec<PartitionProgress>>(caller, questions)
+            .call_each::<Vec<PartitionProgress>>(caller, queries)
             .await;
         for (broker, response) in responses {
-            let places = by_broker.get_mut(&broker).into_iter().flatten();
-            for (place, response) in places.zip(response) {
-                (place.end, place.next_at, place.log) =
+            let partitions = by_broker.get_mut(&broker).into_iter().flatten();
+            for (partition, response) in partitions.zip(response) {
+                (partition.end, partition.next_at, partition.log) =
                     (response.end, response.next_at, response.log);
             }
         }

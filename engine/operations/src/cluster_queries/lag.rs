@@ -13,13 +13,13 @@ use std::rc::Rc;
 use millrace_latency::history::{Lag, LagSamples, STEP_MS, STEPS};
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, LogId, Offset, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
 use millrace_shard::clock::system_ms;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::services::Service;
 
 use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
@@ -33,7 +33,7 @@ const MAX_GROUPS: usize = 32;
 const MAX_NAME_LEN: usize = 255;
 
 /// Maximum partitions per query to a leader.
-const PARTITIONS_A_QUERY: usize = 2_048;
+const PARTITIONS_PER_QUERY: usize = 2_048;
 
 /// The lag samples of the last hour. Only the instance on shard 0 is used.
 #[derive(Default)]
@@ -79,7 +79,10 @@ impl LagHistory {
 }
 
 /// Returns this broker's samples of the groups that the caller may describe.
-pub(super) async fn samples(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<LagSamples, Refusal> {
+pub(super) async fn samples(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+) -> Result<LagSamples, Rejection> {
     let copy = async |shard: Rc<Shard>| shard.service::<LagHistory>().samples.borrow().clone();
     let samples = shard.on(ShardId(0), copy).await?.into_iter();
     let oldest = system_ms().saturating_sub(STEPS as u64 * STEP_MS);
@@ -105,7 +108,7 @@ impl ClusterQueries {
     pub async fn lag_history(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-    ) -> Result<(LagSamples, Vec<FailedBroker>), Refusal> {
+    ) -> Result<(LagSamples, Vec<FailedBroker>), Rejection> {
         let mut all = samples(&self.shard, caller).await?;
         let pending = self.call_all::<LagSamples>(caller, self.others(), &ClusterQuery::LagHistory);
         let (responses, failed) = pending.await;
@@ -118,12 +121,17 @@ impl ClusterQueries {
         Ok((all, failed))
     }
 
-    async fn largest_lags(self: &Rc<Self>) -> Result<Vec<(String, Lag)>, Refusal> {
+    async fn largest_lags(self: &Rc<Self>) -> Result<Vec<(String, Lag)>, Rejection> {
         let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
         let (groups, is_truncated) = progress::without_ends(&self.shard, &caller).await?;
         let (mut located, mut pace) = (Vec::new(), self.shard.pace());
         for group in groups {
-            let locate = |place| Some((progress::log_of(&self.shard, &place)?, place.committed));
+            let locate = |partition| {
+                Some((
+                    progress::log_of(&self.shard, &partition)?,
+                    partition.committed,
+                ))
+            };
             let commits = pace.filter_map(group.places, locate).await;
             if !commits.is_empty() && group.group.len() <= MAX_NAME_LEN {
                 located.push((group.group, commits, is_truncated && group.size == 0));
@@ -145,14 +153,14 @@ impl ClusterQueries {
             lags.shrink_to_fit();
             lags
         };
-        Ok(beside(items, sum).await)
+        Ok(offload(items, sum).await)
     }
 
     /// Returns the readable offsets of those logs that are open on a leader that responds.
     async fn ranges(
         self: &Rc<Self>,
         logs: impl Iterator<Item = LogId>,
-    ) -> Result<HashMap<LogId, Range<Offset>>, Refusal> {
+    ) -> Result<HashMap<LogId, Range<Offset>>, Rejection> {
         let mut by_leader = BTreeMap::<Option<BrokerId>, BTreeSet<LogId>>::new();
         let mut pace = self.shard.pace();
         for log in logs {
@@ -164,7 +172,7 @@ impl ClusterQueries {
         let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
         let mut ends = HashMap::default();
         for (leader, logs) in by_leader {
-            for logs in Vec::from_iter(logs).chunks(PARTITIONS_A_QUERY) {
+            for logs in Vec::from_iter(logs).chunks(PARTITIONS_PER_QUERY) {
                 if let Some(leader) = leader {
                     let query =
                         ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());

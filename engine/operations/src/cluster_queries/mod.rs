@@ -5,8 +5,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `question` | the wire format of queries |
-//! | `answer` | the serving side |
+//! | `query` | the wire format of queries |
+//! | `handler` | the serving side |
 //! | `groups`, `records` | group and partition operations, routed to the responsible broker |
 //! | `pages` | latency reports that are merged across brokers |
 //! | `lag` | the history of consumer lag |
@@ -20,13 +20,13 @@
 //! as unavailable immediately, and is probed in the background until it returns. It is probed only
 //! while queries arrive. Writes neither use nor update that record.
 
-mod answer;
 mod dead_letters;
 mod delays;
 mod groups;
+mod handler;
 mod lag;
 mod pages;
-mod question;
+mod query;
 mod records;
 mod redrive;
 
@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 use millrace_controller::QUIC_LISTENER;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::join;
@@ -49,9 +49,9 @@ use crate::inter_broker::{self, Text, parse, with_timeout};
 use crate::operations::{Caller, CallerIdentity};
 
 pub use lag::LagHistory;
-pub(crate) use question::QueryEnvelope;
-pub use question::{AboutBroker, AboutTopic, ClusterQuery, Partition};
-use question::{QueryResult, refusal};
+pub(crate) use query::QueryEnvelope;
+pub use query::{AboutBroker, AboutTopic, ClusterQuery, Partition};
+use query::{QueryResult, rejection};
 pub use redrive::{Redrive, Redrives};
 
 /// Timeout for queries that are served from memory.
@@ -70,7 +70,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const CONSOLE: &str = "127.0.0.1:9645";
 
 /// Maximum brokers queried concurrently.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
 /// Sends queries to other brokers and tracks which are unavailable.
 pub struct ClusterQueries {
@@ -80,7 +80,7 @@ pub struct ClusterQueries {
 
 /// A broker that failed to respond.
 struct Outage {
-    why: Refusal,
+    why: Rejection,
     since: Instant,
     is_tried: bool,
 }
@@ -114,8 +114,8 @@ impl ClusterQueries {
 
     /// Returns this broker's status, as it would be reported to other brokers.
     #[boxed]
-    pub async fn own(&self) -> Result<AboutBroker, Refusal> {
-        answer::about(&self.shard).await
+    pub async fn own(&self) -> Result<AboutBroker, Rejection> {
+        handler::about(&self.shard).await
     }
 
     /// Sends the same query to several brokers.
@@ -123,9 +123,9 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         brokers: Vec<BrokerId>,
-        question: &ClusterQuery,
+        query: &ClusterQuery,
     ) -> Responses<A> {
-        self.call_each(caller, brokers.into_iter().map(|it| (it, question.clone())))
+        self.call_each(caller, brokers.into_iter().map(|it| (it, query.clone())))
             .await
     }
 
@@ -133,19 +133,19 @@ impl ClusterQueries {
     pub(crate) async fn call_each<A: DeserializeOwned + Send + 'static>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        questions: impl IntoIterator<Item = (BrokerId, ClusterQuery)>,
+        queries: impl IntoIterator<Item = (BrokerId, ClusterQuery)>,
     ) -> Responses<A> {
-        let calls = questions.into_iter().map(|(broker, question)| async move {
-            (broker, self.call(caller, broker, &question).await)
+        let calls = queries.into_iter().map(|(broker, query)| async move {
+            (broker, self.call(caller, broker, &query).await)
         });
         let (mut responses, mut failed_brokers) = (Vec::new(), Vec::new());
-        for (broker, response) in join::all(calls, AT_A_TIME).await {
+        for (broker, response) in join::all(calls, MAX_CONCURRENCY).await {
             match response {
                 Ok(response) => responses.push((broker, response)),
-                Err(refusal) => failed_brokers.push(FailedBroker {
+                Err(rejection) => failed_brokers.push(FailedBroker {
                     broker,
-                    is_away: is_away(refusal.code),
-                    why: refusal.message,
+                    is_away: is_away(rejection.code),
+                    why: rejection.message,
                 }),
             }
         }
@@ -161,30 +161,32 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         broker: BrokerId,
-        question: &ClusterQuery,
-    ) -> Result<A, Refusal> {
+        query: &ClusterQuery,
+    ) -> Result<A, Rejection> {
         let envelope = QueryEnvelope {
             user: match caller.identity {
                 CallerIdentity::User(user) => Some(user.as_str().to_owned()),
                 CallerIdentity::Anonymous | CallerIdentity::Broker(_) => None,
             },
             address: caller.address,
-            question: question.clone(),
+            question: query.clone(),
         };
         let call = inter_broker::call(&self.shard, broker, envelope);
-        let response = match question.is_write() {
+        let response = match query.is_write() {
             true => self.send(broker, call).await,
             false => self.send_unless_away(broker, call).await,
         };
         match response {
             Ok(Text(text)) => match parse(text).await {
-                Ok(QueryResult::Answer(answer)) => Ok(answer),
-                Ok(QueryResult::Refused { code, message }) => Err(refusal(code, message)),
+                Ok(QueryResult::Answer(reply)) => Ok(reply),
+                Ok(QueryResult::Refused { code, message }) => Err(rejection(code, message)),
                 Err(_) => Err(self.older(broker)),
             },
             // The response of a release that supports no such queries, or not this one.
-            Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Err(self.older(broker)),
-            Err(refusal) => Err(refusal),
+            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {
+                Err(self.older(broker))
+            }
+            Err(rejection) => Err(rejection),
         }
     }
 
@@ -197,7 +199,7 @@ impl ClusterQueries {
         self: &Rc<Self>,
         broker: BrokerId,
         path: &str,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, Rejection> {
         let request = Request::Observe {
             path: path.to_owned(),
         };
@@ -216,41 +218,41 @@ impl ClusterQueries {
     async fn send_unless_away<T>(
         self: &Rc<Self>,
         broker: BrokerId,
-        call: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
-        self.check_there(broker)?;
-        let answer = self.send(broker, call).await;
-        if let Err(why) = &answer
-            && is_away(why.code)
+        call: impl Future<Output = Result<T, Rejection>>,
+    ) -> Result<T, Rejection> {
+        self.check_available(broker)?;
+        let response = self.send(broker, call).await;
+        if let Err(reason) = &response
+            && is_away(reason.code)
         {
             let away = Outage {
-                why: why.clone(),
+                why: reason.clone(),
                 since: millrace_runtime::now(),
                 is_tried: false,
             };
             self.away.borrow_mut().insert(broker, away);
         }
-        answer
+        response
     }
 
     /// Connects with the short timeout, whatever the query, and then makes the call.
     async fn send<T>(
         &self,
         broker: BrokerId,
-        call: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
+        call: impl Future<Output = Result<T, Rejection>>,
+    ) -> Result<T, Rejection> {
         self.check_unfenced(broker)?;
         let code = ErrorCode::BrokerNotAvailable;
         let connected = async {
             let peers = self.shard.other_brokers()?;
             let connection = peers.connection(broker, ShardId(0)).await;
-            connection.map_err(|error| Refusal::new(code, error.to_string()))
+            connection.map_err(|error| Rejection::new(code, error.to_string()))
         };
         with_timeout(broker, QUICK, code, connected).await?;
         call.await
     }
 
-    fn check_unfenced(&self, broker: BrokerId) -> Result<(), Refusal> {
+    fn check_unfenced(&self, broker: BrokerId) -> Result<(), Rejection> {
         let state = {
             let cluster = self.shard.metadata().cluster();
             cluster.broker(broker).map(|broker| broker.state)
@@ -258,13 +260,13 @@ impl ClusterQueries {
         if state.is_none_or(|state| state == BrokerState::Fenced) {
             self.away.borrow_mut().remove(&broker);
             let message = format!("broker {broker} is unavailable");
-            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
+            return Err(Rejection::new(ErrorCode::BrokerNotAvailable, message));
         }
         Ok(())
     }
 
     /// Fails immediately if the broker is known to be unavailable.
-    fn check_there(self: &Rc<Self>, broker: BrokerId) -> Result<(), Refusal> {
+    fn check_available(self: &Rc<Self>, broker: BrokerId) -> Result<(), Rejection> {
         self.check_unfenced(broker)?;
         let mut all = self.away.borrow_mut();
         let Some(away) = all.get_mut(&broker) else {
@@ -295,7 +297,7 @@ impl ClusterQueries {
 
     /// Builds the error for a broker of another release. It points to that broker's own console,
     /// assuming the default address.
-    fn older(&self, broker: BrokerId) -> Refusal {
+    fn older(&self, broker: BrokerId) -> Rejection {
         let host = {
             let cluster = self.shard.metadata().cluster();
             let known = cluster.broker(broker);
@@ -306,7 +308,7 @@ impl ClusterQueries {
         let message = format!(
             "broker {broker} runs a different release; use its own console, by default http://{CONSOLE}/ on {host}"
         );
-        Refusal::new(ErrorCode::UnsupportedVersion, message)
+        Rejection::new(ErrorCode::UnsupportedVersion, message)
     }
 
     /// Returns the broker to query for a partition, or `None` if this broker has an in-sync
@@ -314,7 +316,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The partition does not exist or has no leader.
-    fn holder(&self, log: LogId) -> Result<Option<BrokerId>, Refusal> {
+    fn holder(&self, log: LogId) -> Result<Option<BrokerId>, Rejection> {
         let partition = self.shard.metadata().partition(log)?;
         if partition.in_sync.contains(&self.shard.broker()) {
             return Ok(None);
@@ -323,14 +325,14 @@ impl ClusterQueries {
     }
 
     /// Returns the partition's leader, or `None` if it is this broker.
-    fn leader(&self, log: LogId) -> Result<Option<BrokerId>, Refusal> {
+    fn leader(&self, log: LogId) -> Result<Option<BrokerId>, Rejection> {
         let partition = self.shard.metadata().partition(log)?;
         match partition.leader {
             Some(leader) if leader == self.shard.broker() => Ok(None),
             Some(leader) => Ok(Some(leader)),
             None => {
                 let message = "the partition currently has no leader";
-                Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
+                Err(Rejection::new(ErrorCode::LeaderNotAvailable, message))
             }
         }
     }

@@ -11,11 +11,11 @@ use futures_lite::future::zip;
 use millrace_latency::{Document, MissingBroker};
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::join;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
-use super::{AT_A_TIME, ClusterQueries};
+use super::{ClusterQueries, MAX_CONCURRENCY};
 use crate::inter_broker::parse;
 use crate::observe::{
     self, HistReport, HistoryReport, Page, PageError, Query, Report, SlowReport, TopicFilter,
@@ -37,7 +37,7 @@ impl ClusterQueries {
             ("/history", query) => {
                 Box::pin(self.report::<HistoryReport>(query, may_describe)).await
             }
-            _ => observe::answer_for(&self.shard, target, may_describe).await,
+            _ => observe::render_local_page(&self.shard, target, may_describe).await,
         }
     }
 
@@ -62,7 +62,7 @@ impl ClusterQueries {
         }
         let mut sections = R::parse(&self.shard, &query)?;
         let merged = sections.iter().map(|section| self.merged(section, &query));
-        let documents = join::all(merged, AT_A_TIME).await.into_iter();
+        let documents = join::all(merged, MAX_CONCURRENCY).await.into_iter();
         let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
         for document in &mut documents {
             R::redact(&self.shard, document, may_describe).await;
@@ -71,7 +71,7 @@ impl ClusterQueries {
             sections.swap_remove(0),
             documents.iter().map(R::items).sum(),
         );
-        Ok(beside(items, move || first.render(&documents)).await)
+        Ok(offload(items, move || first.render(&documents)).await)
     }
 
     /// Returns the brokers that the query selects, and all others.
@@ -109,18 +109,18 @@ impl ClusterQueries {
                 false => Ok(Vec::new()),
             }
         };
-        let (responses, own) = zip(join::all(peers, AT_A_TIME), own).await;
+        let (responses, own) = zip(join::all(peers, MAX_CONCURRENCY), own).await;
         let (mut parts, mut missing) = (own?, Vec::new());
         for (broker, response) in responses {
             match response {
                 Ok(document) => parts.push((broker, document)),
                 // Not the peer's code, which a client would take for a fault of this broker.
-                Err(refusal) if selected.len() == 1 => {
-                    return Err(PageError::Peer(refusal.message));
+                Err(rejection) if selected.len() == 1 => {
+                    return Err(PageError::Peer(rejection.message));
                 }
-                Err(refusal) => missing.push(MissingBroker {
+                Err(rejection) => missing.push(MissingBroker {
                     broker: broker.0,
-                    why: refusal.message,
+                    why: rejection.message,
                 }),
             }
         }
@@ -137,15 +137,15 @@ impl ClusterQueries {
             coverage.others = others.iter().map(|id| id.0).collect();
             all
         };
-        Ok(beside(items, merge).await)
+        Ok(offload(items, merge).await)
     }
 
     async fn of_peer<R: Report>(
         self: &Rc<Self>,
         broker: BrokerId,
         path: &str,
-    ) -> Result<R::Document, Refusal> {
-        let is_unknown = |refusal: &Refusal| refusal.code == ErrorCode::InvalidRequest;
+    ) -> Result<R::Document, Rejection> {
+        let is_unknown = |rejection: &Rejection| rejection.code == ErrorCode::InvalidRequest;
         let mut response = self
             .observed(broker, &format!("{path}&brokers=local"))
             .await;

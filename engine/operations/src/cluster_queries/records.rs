@@ -8,10 +8,10 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::collections::HashMap;
 
-use super::question::{OffsetResult, Part, refusal};
+use super::query::{OffsetResult, Part, rejection};
 use super::{ClusterQueries, ClusterQuery, FailedBroker, Partition};
 use crate::operations::browse::{self, Ends, RecordPage, RecordRange};
 use crate::operations::figures::{self, Figures};
@@ -21,7 +21,7 @@ use crate::operations::records::{self, Position};
 use crate::operations::{Caller, timeline};
 
 /// The queries for one leader, with their indexes in the full list.
-type Questions = (Vec<usize>, Vec<(LogId, Position)>);
+type Queries = (Vec<usize>, Vec<(LogId, Position)>);
 
 impl ClusterQueries {
     /// Like [`browse::read`], for a partition on any broker.
@@ -30,25 +30,25 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         log: LogId,
-        wanted: RecordRange,
-    ) -> Result<RecordPage, Refusal> {
+        requested: RecordRange,
+    ) -> Result<RecordPage, Rejection> {
         match self.holder(log)? {
-            None => browse::read(&self.shard, caller, log, wanted).await,
+            None => browse::read(&self.shard, caller, log, requested).await,
             Some(broker) => {
-                let question = ClusterQuery::Read(log.into(), wanted);
-                self.call(caller, broker, &question).await
+                let query = ClusterQuery::Read(log.into(), requested);
+                self.call(caller, broker, &query).await
             }
         }
     }
 
     /// Like [`browse::ends`], for a partition on any broker.
     #[boxed]
-    pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
+    pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Rejection> {
         match self.holder(log)? {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {
-                let question = ClusterQuery::PartitionEnds(log.into());
-                self.call(caller, broker, &question).await
+                let query = ClusterQuery::PartitionEnds(log.into());
+                self.call(caller, broker, &query).await
             }
         }
     }
@@ -62,17 +62,17 @@ impl ClusterQueries {
         log: LogId,
         offset: Offset,
         from: usize,
-    ) -> Result<Option<(Bytes, usize)>, Refusal> {
+    ) -> Result<Option<(Bytes, usize)>, Rejection> {
         let Some(broker) = self.holder(log)? else {
             let value = browse::value(&self.shard, caller, log, offset).await?;
             return Ok(value.map(|value| (value.slice(from.min(value.len())..), value.len())));
         };
-        let question = ClusterQuery::Value {
+        let query = ClusterQuery::Value {
             partition: log.into(),
             offset,
             from,
         };
-        let part: Part = self.call(caller, broker, &question).await?;
+        let part: Part = self.call(caller, broker, &query).await?;
         let bytes = BASE64_STANDARD.decode(part.bytes);
         let bytes = bytes.map_err(|_| self.older(broker))?;
         Ok(part.whole.map(|whole| (Bytes::from(bytes), whole)))
@@ -84,7 +84,7 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         logs: Vec<LogId>,
-    ) -> Result<(HashMap<LogId, Figures>, Vec<FailedBroker>), Refusal> {
+    ) -> Result<(HashMap<LogId, Figures>, Vec<FailedBroker>), Rejection> {
         let (mut here, mut elsewhere) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
         for log in logs {
             match self.holder(log) {
@@ -94,10 +94,10 @@ impl ClusterQueries {
             }
         }
         let mut found = figures::of_open(&self.shard, here).await?;
-        let questions = elsewhere.into_iter();
-        let questions = questions.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
+        let queries = elsewhere.into_iter();
+        let queries = queries.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
         let (responses, failed_brokers) = self
-            .call_each::<Vec<(Partition, Figures)>>(caller, questions)
+            .call_each::<Vec<(Partition, Figures)>>(caller, queries)
             .await;
         for (_, response) in responses {
             found.extend(
@@ -114,74 +114,71 @@ impl ClusterQueries {
     pub async fn find(
         self: &Rc<Self>,
         caller: &Caller<'_>,
-        questions: Vec<(LogId, Position)>,
-    ) -> Vec<Result<Option<Offset>, Refusal>> {
-        let mut found: Vec<Option<Result<Option<Offset>, Refusal>>> = Vec::new();
-        found.resize_with(questions.len(), || None);
-        let mut of_leader: HashMap<_, Questions> = HashMap::default();
-        for (at, (log, position)) in questions.into_iter().enumerate() {
+        queries: Vec<(LogId, Position)>,
+    ) -> Vec<Result<Option<Offset>, Rejection>> {
+        let mut found: Vec<Option<Result<Option<Offset>, Rejection>>> = Vec::new();
+        found.resize_with(queries.len(), || None);
+        let mut of_leader: HashMap<_, Queries> = HashMap::default();
+        for (at, (log, position)) in queries.into_iter().enumerate() {
             match self.leader(log) {
                 Ok(leader) => {
-                    let (places, questions) = of_leader.entry(leader).or_default();
-                    places.push(at);
-                    questions.push((log, position));
+                    let (partitions, queries) = of_leader.entry(leader).or_default();
+                    partitions.push(at);
+                    queries.push((log, position));
                 }
-                Err(refusal) => found[at] = Some(Err(refusal)),
+                Err(rejection) => found[at] = Some(Err(rejection)),
             }
         }
-        for (leader, (places, questions)) in of_leader {
-            let answers = match leader {
+        for (leader, (partitions, queries)) in of_leader {
+            let responses = match leader {
                 None => {
-                    let questions = questions.into_iter();
-                    let questions = questions.map(|(log, position)| Ok((log, (position, None))));
-                    let questions = questions.collect();
+                    let queries = queries.into_iter();
+                    let queries = queries.map(|(log, position)| Ok((log, (position, None))));
+                    let queries = queries.collect();
                     let isolation = Isolation::Committed;
-                    records::find_offsets(&self.shard, caller, isolation, questions)
+                    records::find_offsets(&self.shard, caller, isolation, queries)
                         .await
                         .into_iter()
                         .map(|found| Ok(found?.map(|found| found.offset)))
                         .collect()
                 }
-                Some(leader) => self.find_there(caller, leader, questions).await,
+                Some(leader) => self.find_remote(caller, leader, queries).await,
             };
-            for (at, answer) in places.into_iter().zip(answers) {
-                found[at] = Some(answer);
+            for (at, response) in partitions.into_iter().zip(responses) {
+                found[at] = Some(response);
             }
         }
         let unanswered = || {
-            Refusal::new(
+            Rejection::new(
                 ErrorCode::UnknownServerError,
                 "the leader returned no result",
             )
         };
         let found = found.into_iter();
         found
-            .map(|answer| answer.unwrap_or_else(|| Err(unanswered())))
+            .map(|response| response.unwrap_or_else(|| Err(unanswered())))
             .collect()
     }
 
-    async fn find_there(
+    async fn find_remote(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         leader: millrace_model::BrokerId,
-        questions: Vec<(LogId, Position)>,
-    ) -> Vec<Result<Option<Offset>, Refusal>> {
-        let count = questions.len();
-        let questions = questions.into_iter();
-        let questions = questions.map(|(log, position)| (log.into(), position));
-        let question = ClusterQuery::Find(questions.collect());
-        match self
-            .call::<Vec<OffsetResult>>(caller, leader, &question)
-            .await
-        {
-            Ok(answers) => {
-                let answers = answers.into_iter().map(|answer| match answer {
+        queries: Vec<(LogId, Position)>,
+    ) -> Vec<Result<Option<Offset>, Rejection>> {
+        let count = queries.len();
+        let queries = queries.into_iter();
+        let queries = queries.map(|(log, position)| (log.into(), position));
+        let query = ClusterQuery::Find(queries.collect());
+        match self.call::<Vec<OffsetResult>>(caller, leader, &query).await {
+            Ok(responses) => {
+                let responses = responses.into_iter().map(|response| match response {
                     Ok(offset) => Ok(offset.map(Offset)),
-                    Err((code, message)) => Err(refusal(code, message)),
+                    Err((code, message)) => Err(rejection(code, message)),
                 });
-                answers.collect()
+                responses.collect()
             }
-            Err(refusal) => vec![Err(refusal); count],
+            Err(rejection) => vec![Err(rejection); count],
         }
     }
 
@@ -192,12 +189,12 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         log: LogId,
         record: &NewRecord,
-    ) -> Result<Offset, Refusal> {
+    ) -> Result<Offset, Rejection> {
         match self.leader(log)? {
             None => produce::produce(&self.shard, caller, log, record).await,
             Some(leader) => {
-                let question = ClusterQuery::Produce(log.into(), record.clone());
-                self.call(caller, leader, &question).await.map(Offset)
+                let query = ClusterQuery::Produce(log.into(), record.clone());
+                self.call(caller, leader, &query).await.map(Offset)
             }
         }
     }
@@ -221,10 +218,10 @@ impl ClusterQueries {
         }
         let times: Vec<Timestamp> = at.iter().copied().map(Timestamp).collect();
         let mut all = timeline::of(&self.shard, caller, here, times).await;
-        let questions = elsewhere.into_iter();
-        let questions =
-            questions.map(|(broker, logs)| (broker, ClusterQuery::Timeline(logs, at.to_vec())));
-        let (responses, failed_brokers) = self.call_each::<Vec<Vec<u64>>>(caller, questions).await;
+        let queries = elsewhere.into_iter();
+        let queries =
+            queries.map(|(broker, logs)| (broker, ClusterQuery::Timeline(logs, at.to_vec())));
+        let (responses, failed_brokers) = self.call_each::<Vec<Vec<u64>>>(caller, queries).await;
         all.extend(responses.into_iter().flat_map(|(_, response)| response));
         (all, failed_brokers)
     }

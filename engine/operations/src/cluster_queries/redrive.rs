@@ -25,7 +25,7 @@ use millrace_model::{
     BatchBuilder, BatchSpec, Compression, CompressionType, ErrorCode, LogId, PartitionId,
     ProducerId, ProducerStamp, Sequence, ShardId, Timestamp,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_security::rules::Resource;
@@ -39,7 +39,7 @@ use super::dead_letters::{
     HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME, as_broker, header, letter, load_progress,
     store_progress,
 };
-use super::{AT_A_TIME, ClusterQueries, ClusterQuery};
+use super::{ClusterQueries, ClusterQuery, MAX_CONCURRENCY};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
 use crate::operations::{Caller, produce, queue_admin, records};
 use crate::queues::{BatchLimit, REDRIVE_EPOCH};
@@ -81,7 +81,11 @@ impl ClusterQueries {
     /// The group has no dead-letter topic, or the caller lacks `READ` on it, `READ` on the group, or
     /// `READ` and `WRITE` on one of the group's topics.
     #[boxed]
-    pub async fn plan_redrive(&self, caller: &Caller<'_>, group: &str) -> Result<Redrive, Refusal> {
+    pub async fn plan_redrive(
+        &self,
+        caller: &Caller<'_>,
+        group: &str,
+    ) -> Result<Redrive, Rejection> {
         caller.may(Operation::Read, Resource::group(group))?;
         let dead_letter_topic = self.dead_letter_topic(caller, group)?;
         let partitions = queue_admin::describe(&self.shard, &as_broker(&self.shard), group).await?;
@@ -91,7 +95,7 @@ impl ClusterQueries {
             let message = "a redrive requires READ and WRITE on all topics of the group";
             for operation in [Operation::Read, Operation::Write] {
                 let allowed = caller.may(operation, Resource::topic(topic));
-                allowed.map_err(|refusal| Refusal::new(refusal.code, message))?;
+                allowed.map_err(|rejection| Rejection::new(rejection.code, message))?;
             }
         }
         Ok(Redrive {
@@ -112,7 +116,7 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
         redrive: Redrive,
-    ) -> Result<Redriven, Refusal> {
+    ) -> Result<Redriven, Rejection> {
         caller.audit_change(
             "dead letters redriven",
             Operation::Read,
@@ -139,7 +143,7 @@ impl ClusterQueries {
 }
 
 /// Runs a redrive on this broker.
-pub(super) async fn run(shard: &Rc<Shard>, redrive: Redrive) -> Result<RedriveResult, Refusal> {
+pub(super) async fn run(shard: &Rc<Shard>, redrive: Redrive) -> Result<RedriveResult, Rejection> {
     let run = async move |shard: Rc<Shard>| {
         if !shard
             .service::<Redrives>()
@@ -148,7 +152,7 @@ pub(super) async fn run(shard: &Rc<Shard>, redrive: Redrive) -> Result<RedriveRe
             .insert(redrive.group.clone())
         {
             let message = "the group's dead letters are already being sent back";
-            return Err(Refusal::new(ErrorCode::DuplicateResource, message));
+            return Err(Rejection::new(ErrorCode::DuplicateResource, message));
         }
         let mut run = RedriveRun {
             cluster: ClusterQueries::new(&shard),
@@ -200,7 +204,7 @@ struct Step {
 
 impl RedriveRun {
     /// Returns the end offsets of the run if it is incomplete.
-    async fn send(&mut self) -> Result<Option<Vec<u64>>, Refusal> {
+    async fn send(&mut self) -> Result<Option<Vec<u64>>, Rejection> {
         let Redrive {
             group,
             dead_letter_topic,
@@ -212,7 +216,11 @@ impl RedriveRun {
             .iter()
             .map(|log| self.cluster.stored_records(*log, u64::MAX));
         let mut until = Vec::new();
-        for (at, page) in join::all(pages, AT_A_TIME).await.into_iter().enumerate() {
+        for (at, page) in join::all(pages, MAX_CONCURRENCY)
+            .await
+            .into_iter()
+            .enumerate()
+        {
             let limit = self.redrive.until.as_ref().and_then(|it| it.get(at));
             until.push(page?.high_watermark.min(*limit.unwrap_or(&u64::MAX)));
         }
@@ -233,7 +241,7 @@ impl RedriveRun {
         log: LogId,
         progress: Progress,
         end: u64,
-    ) -> Result<Progress, Refusal> {
+    ) -> Result<Progress, Rejection> {
         let step = self
             .collect(log, progress, progress.pending.map_or(end, |it| it.end))
             .await?;
@@ -256,7 +264,7 @@ impl RedriveRun {
             let stored = load_progress(shard, group, dead_letter_topic).await?;
             if stored.get(&log.partition.0).copied().unwrap_or_default() != progress {
                 let message = "another redrive of the group has changed its progress";
-                return Err(Refusal::new(ErrorCode::NotCoordinator, message));
+                return Err(Rejection::new(ErrorCode::NotCoordinator, message));
             }
             store(Progress {
                 pending: Some(PendingStep {
@@ -270,7 +278,7 @@ impl RedriveRun {
                 .batches
                 .into_iter()
                 .map(|(log, batch)| self.append(log, batch, id));
-            join::all(appends, AT_A_TIME)
+            join::all(appends, MAX_CONCURRENCY)
                 .await
                 .into_iter()
                 .collect::<Result<(), _>>()?;
@@ -287,7 +295,12 @@ impl RedriveRun {
 
     /// Builds a step from the letters below `end`. A new step may end earlier, but a repeated one
     /// must cover them all.
-    async fn collect(&mut self, log: LogId, progress: Progress, end: u64) -> Result<Step, Refusal> {
+    async fn collect(
+        &mut self,
+        log: LogId,
+        progress: Progress,
+        end: u64,
+    ) -> Result<Step, Rejection> {
         let (mut step, now) = (
             Step {
                 end: progress.offset,
@@ -301,7 +314,7 @@ impl RedriveRun {
             let page = cluster.stored_records(log, step.end).await?;
             if page.high_watermark < end {
                 let message = "the dead-letter topic ends before the letters of this redrive";
-                return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
+                return Err(Rejection::new(ErrorCode::OffsetNotAvailable, message));
             }
             for record in page.records.into_iter().take_while(|it| it.offset < end) {
                 pace.step().await;
@@ -321,7 +334,7 @@ impl RedriveRun {
                             "the dead letter at offset {} of {}-{} is unusable because {reason}; the letters before it were sent back",
                             letter.offset, self.redrive.dead_letter_topic, letter.partition
                         );
-                        return Err(Refusal::new(ErrorCode::InvalidRecord, message));
+                        return Err(Rejection::new(ErrorCode::InvalidRecord, message));
                     }
                 }
             }
@@ -337,7 +350,7 @@ impl RedriveRun {
         &mut self,
         letter: &DeadLetter,
         mut record: StoredRecord,
-    ) -> Result<Result<OriginalRecord, &'static str>, Refusal> {
+    ) -> Result<Result<OriginalRecord, &'static str>, Rejection> {
         const TOO_LARGE: &str = "its record is too large";
         let shard = Rc::clone(&self.cluster.shard);
         let topic = shard
@@ -386,11 +399,11 @@ impl RedriveRun {
                 }
                 Ok(Some(original)) => original,
                 Ok(None) => return Ok(Err("it has no copy of its record, which has been deleted")),
-                Err(refusal) => {
-                    return match refusal.code {
+                Err(rejection) => {
+                    return match rejection.code {
                         ErrorCode::MessageTooLarge => Ok(Err(TOO_LARGE)),
                         ErrorCode::CorruptMessage => Ok(Err("its record is corrupt")),
-                        _ => Err(refusal),
+                        _ => Err(rejection),
                     };
                 }
             };
@@ -424,7 +437,7 @@ impl RedriveRun {
         &mut self,
         log: LogId,
         offset: u64,
-    ) -> Result<Option<StoredRecord>, Refusal> {
+    ) -> Result<Option<StoredRecord>, Rejection> {
         let find = |(of, page): &(LogId, StoredPage)| {
             let at = page
                 .records
@@ -446,7 +459,7 @@ impl RedriveRun {
         log: LogId,
         (mut batch, compression): (BatchBuilder, Compression),
         id: ProducerId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let producer = Some(ProducerStamp {
             id,
             epoch: REDRIVE_EPOCH,
@@ -485,7 +498,7 @@ impl RedriveRun {
             )
         };
         match appended {
-            Err(refusal) if !is_stored(refusal.code) => Err(refusal),
+            Err(rejection) if !is_stored(rejection.code) => Err(rejection),
             _ => Ok(()),
         }
     }
@@ -542,7 +555,7 @@ impl Step {
             ..
         }: &OriginalRecord,
         now: Timestamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut hasher = DefaultHasher::new();
         (record.key(), record.value()).hash(&mut hasher);
         if self.sources.insert((*log, record.offset, hasher.finish())) {
@@ -559,6 +572,6 @@ impl Step {
     }
 }
 
-fn too_large(error: BuildError) -> Refusal {
-    Refusal::new(ErrorCode::MessageTooLarge, error.to_string())
+fn too_large(error: BuildError) -> Rejection {
+    Rejection::new(ErrorCode::MessageTooLarge, error.to_string())
 }

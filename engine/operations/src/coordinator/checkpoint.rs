@@ -28,10 +28,10 @@ use millrace_model::coordinator::{LogBatch, Record};
 const CHECKPOINT_BYTES: u64 = 4 << 20;
 
 /// Returns the minimum log size for a checkpoint.
-pub(super) fn least_bytes() -> u64 {
+pub(super) fn min_bytes() -> u64 {
     // Simulated runs are short, but must exercise checkpoints too.
     #[cfg(feature = "simulated")]
-    if millrace_runtime::simulated::is_here() {
+    if millrace_runtime::simulated::is_in_simulation() {
         return 2 << 10;
     }
     CHECKPOINT_BYTES
@@ -82,7 +82,7 @@ impl Checkpoints {
     pub(super) fn begin(&self, state: Vec<LogBatch>, bytes: u64, start: Offset) -> bool {
         let records = state.iter().flat_map(records);
         let len: u64 = records.map(|record| len_of(record) as u64).sum();
-        let due_at = (len * LOG_TO_STATE).max(least_bytes());
+        let due_at = (len * LOG_TO_STATE).max(min_bytes());
         self.due_at.set(due_at);
         if bytes < due_at {
             return false;

@@ -23,11 +23,11 @@ use millrace_shard::shard::Shard;
 use millrace_storage::Guard;
 
 use super::ShardCoordinators;
-use super::answer::{Awaited, ResponseSender, answer};
 use super::checkpoint::Checkpoints;
 use super::deadline_timer::{DeadlineTimer, TimerEvent};
 use super::log::{CoordinatorLog, Purpose, WriteResult};
 use super::machine::{Effect, Machine, ShellEvent};
+use super::response::{ResponseFuture, ResponseSender, channel};
 
 /// A state machine together with its log, timer and pending requests.
 pub struct Coordinator<M: Machine> {
@@ -61,7 +61,7 @@ struct Waiting<M: Machine> {
 struct Completion<M: Machine>(Weak<Coordinator<M>>);
 
 impl<M: Machine> Settle for Completion<M> {
-    fn settle(&self, place: LaneSlot, outcome: Outcome) {
+    fn settle(&self, slot: LaneSlot, outcome: Outcome) {
         let Some(coordinator) = self.0.upgrade() else {
             return;
         };
@@ -69,7 +69,7 @@ impl<M: Machine> Settle for Completion<M> {
             ErrorCode::None => Ok(()),
             code => Err(code),
         };
-        coordinator.coordinator_log.settle(place.0, result);
+        coordinator.coordinator_log.settle(slot.0, result);
         coordinator.run();
     }
 }
@@ -100,7 +100,7 @@ impl<M: Machine> Coordinator<M> {
             checkpoints,
             deadline_timer: DeadlineTimer::default(),
         });
-        coordinator.carry_out(shard, effects);
+        coordinator.execute(shard, effects);
         coordinator.is_busy.set(false);
         coordinator.run();
         coordinator
@@ -126,19 +126,26 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Accesses the machine directly, bypassing the input queue.
-    pub(super) fn machine<T>(&self, look: impl FnOnce(&mut M) -> T) -> T {
-        look(&mut self.machine.borrow_mut())
+    pub(super) fn machine<T>(&self, inspect: impl FnOnce(&mut M) -> T) -> T {
+        inspect(&mut self.machine.borrow_mut())
     }
 
     /// Accesses the machine once the disk of its log is stalled. A listing covers all coordinators,
     /// so it cannot wait until the writes of this one are durable.
-    pub(super) async fn once_stalled<T>(&self, shard: &Shard, look: impl FnOnce(&mut M) -> T) -> T {
+    pub(super) async fn once_stalled<T>(
+        &self,
+        shard: &Shard,
+        check: impl FnOnce(&mut M) -> T,
+    ) -> T {
         shard.until_stalled(&self.partition().directory()).await;
-        self.machine(look)
+        self.machine(check)
     }
 
     /// Sends a request to the machine. Dropping the future withdraws the request.
-    pub(super) fn call(self: &Rc<Self>, request: impl FnOnce(Ticket) -> M::Input) -> Awaited<M> {
+    pub(super) fn call(
+        self: &Rc<Self>,
+        request: impl FnOnce(Ticket) -> M::Input,
+    ) -> ResponseFuture<M> {
         self.call_in_transaction(None, request)
     }
 
@@ -147,15 +154,15 @@ impl<M: Machine> Coordinator<M> {
         self: &Rc<Self>,
         guard: Option<Guard>,
         request: impl FnOnce(Ticket) -> M::Input,
-    ) -> Awaited<M> {
+    ) -> ResponseFuture<M> {
         let ticket = Ticket(self.next_ticket.get());
         self.next_ticket.set(ticket.0 + 1);
-        let (answer, awaited) = answer(ticket, self);
+        let (response, awaited) = channel(ticket, self);
         if self.has_ended.get() {
-            answer.give(M::moved());
+            response.deliver(M::moved());
             return awaited;
         }
-        self.waiting.borrow_mut().insert(ticket, answer);
+        self.waiting.borrow_mut().insert(ticket, response);
         let input = request(ticket);
         self.inputs.borrow_mut().push_back(Waiting { input, guard });
         self.run();
@@ -171,7 +178,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Rechecks the deadline after the clock was advanced.
-    pub(super) fn clock_turned(self: &Rc<Self>) {
+    pub(super) fn clock_advanced(self: &Rc<Self>) {
         self.deadline_timer.cancel();
         self.deadline_passed();
     }
@@ -182,7 +189,7 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         let now = shard.coordinators::<M>().now();
-        match self.deadline_timer.rang(now) {
+        match self.deadline_timer.handle_expiry(now) {
             TimerEvent::Due => self.feed(M::to_input(ShellEvent::Tick)),
             TimerEvent::Early(due) => self.deadline_timer.set(due, now, self),
             TimerEvent::ForNothing => {}
@@ -259,10 +266,10 @@ impl<M: Machine> Coordinator<M> {
         let mut machine = self.machine.borrow_mut();
         machine.handle(shard, now, input, &mut effects);
         drop(machine);
-        self.carry_out(shard, effects);
+        self.execute(shard, effects);
     }
 
-    fn carry_out(self: &Rc<Self>, shard: &Rc<Shard>, effects: Vec<M::Effect>) {
+    fn execute(self: &Rc<Self>, shard: &Rc<Shard>, effects: Vec<M::Effect>) {
         let now = shard.coordinators::<M>().now();
         for effect in effects {
             match M::sort(effect) {
@@ -273,7 +280,7 @@ impl<M: Machine> Coordinator<M> {
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
                 Effect::WakeAt(due) => self.deadline_timer.set(due, now, self),
-                Effect::Action(action) => M::carry_out(self, shard, action),
+                Effect::Action(action) => M::execute(self, shard, action),
             }
         }
     }
@@ -281,8 +288,8 @@ impl<M: Machine> Coordinator<M> {
     fn respond(&self, ticket: Ticket, response: M::Response) {
         // The request may have been withdrawn before the machine responded.
         let waiting = self.waiting.borrow_mut().remove(&ticket);
-        if let Some(answer) = waiting {
-            answer.give(response);
+        if let Some(reply) = waiting {
+            reply.deliver(response);
         }
     }
 
@@ -317,13 +324,13 @@ impl<M: Machine> Coordinator<M> {
 
     /// Discards the machine after a failed write and reloads it. State that is not in the log is
     /// lost, and waiting clients must retry.
-    fn end(self: &Rc<Self>, shard: &Rc<Shard>, why: ErrorCode) {
+    fn end(self: &Rc<Self>, shard: &Rc<Shard>, reason: ErrorCode) {
         let partition = self.coordinator_log.partition().name();
         let what = M::WHAT;
-        millrace_log::warn!(partition, error = %why, "{what} could not be written and are being reloaded");
+        millrace_log::warn!(partition, error = %reason, "{what} could not be written and are being reloaded");
         self.retire();
         shard.metrics().count(M::COUNTERS.write_failures);
-        shard.coordinators::<M>().reload(shard, self, why);
+        shard.coordinators::<M>().reload(shard, self, reason);
     }
 
     /// Discards the machine permanently. Waiting clients must look up the coordinator again.
@@ -332,8 +339,8 @@ impl<M: Machine> Coordinator<M> {
         self.deadline_timer.stop();
         self.inputs.borrow_mut().clear();
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        for answer in waiting.into_values() {
-            answer.give(M::moved());
+        for response in waiting.into_values() {
+            response.deliver(M::moved());
         }
     }
 }

@@ -13,7 +13,7 @@ use millrace_runtime::{Class, Task, sleep, spawn};
 use super::{Coordinator, Machine};
 
 /// The maximum duration of one sleep, well within the clock's range.
-const LONGEST_SLEEP_MS: u64 = 60 * 60 * 1000;
+const MAX_SLEEP_MS: u64 = 60 * 60 * 1000;
 
 /// The machine's deadline and the task that sleeps until it.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl DeadlineTimer {
         }
         let wait = u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0);
         // Sleep at least 1 ms, so that other tasks run before an overdue deadline is handled.
-        let wait = wait.clamp(1, LONGEST_SLEEP_MS);
+        let wait = wait.clamp(1, MAX_SLEEP_MS);
         let owner: Weak<_> = Rc::downgrade(owner);
         let task = async move {
             sleep(Duration::from_millis(wait)).await;
@@ -55,7 +55,7 @@ impl DeadlineTimer {
 
     /// Handles the expiry of the timer. Returns whether the deadline is due, or else the deadline
     /// to set again, if any.
-    pub(super) fn rang(&self, now: Timestamp) -> TimerEvent {
+    pub(super) fn handle_expiry(&self, now: Timestamp) -> TimerEvent {
         if let Some((_, task)) = self.running.borrow_mut().take() {
             // The caller is this task, so it ends by itself.
             task.detach();
@@ -71,7 +71,7 @@ impl DeadlineTimer {
     }
 
     /// Cancels the running timer but keeps the deadline, to be checked with
-    /// [`DeadlineTimer::rang`].
+    /// [`DeadlineTimer::handle_expiry`].
     pub(super) fn cancel(&self) {
         self.running.borrow_mut().take();
     }
@@ -83,7 +83,7 @@ impl DeadlineTimer {
     }
 }
 
-/// The result of [`DeadlineTimer::rang`].
+/// The result of [`DeadlineTimer::handle_expiry`].
 pub(super) enum TimerEvent {
     Due,
     Early(Timestamp),

@@ -8,7 +8,7 @@ use millrace_model::{
     TransactionMarker,
 };
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::clock;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
@@ -17,7 +17,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::trace::Reception;
 
 use super::ShardCoordinators;
-use super::checkpoint::{Checkpoints, least_bytes};
+use super::checkpoint::{Checkpoints, min_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
 use super::machine::{Machine, Replayed};
@@ -44,13 +44,13 @@ pub(super) enum LoadReason {
 pub(super) async fn load<M: Machine>(
     shard: &Rc<Shard>,
     log: LogId,
-    occasion: LoadReason,
-) -> Result<Rc<Coordinator<M>>, Refusal> {
-    let began = millrace_runtime::now();
+    load_reason: LoadReason,
+) -> Result<Rc<Coordinator<M>>, Rejection> {
+    let started_at = millrace_runtime::now();
     let partition = shard.partition(log).await?;
     if partition.is_damaged() {
         let message = format!("the log {} is damaged", partition.name());
-        return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
+        return Err(Rejection::new(ErrorCode::KafkaStorageError, message));
     }
     // Wait for the writes made as a follower to finish.
     partition.leadership().await;
@@ -70,18 +70,18 @@ pub(super) async fn load<M: Machine>(
     metrics.count(M::COUNTERS.loads);
     metrics.add(M::COUNTERS.records_replayed, stats.records);
     let (records, bytes) = (stats.records, stats.bytes);
-    let (what, took) = (M::WHAT, millrace_runtime::elapsed(began));
+    let (what, elapsed) = (M::WHAT, millrace_runtime::elapsed(started_at));
     millrace_log::info!(
         partition = partition.name(),
         records,
         bytes,
-        ?took,
+        took = ?elapsed,
         "{what} are loaded"
     );
-    let checkpoints = Checkpoints::new(match occasion {
-        LoadReason::First => least_bytes(),
+    let checkpoints = Checkpoints::new(match load_reason {
+        LoadReason::First => min_bytes(),
         // The write may have failed for lack of space, in which case a checkpoint would fail too.
-        LoadReason::AfterFailure(_) => bytes + least_bytes(),
+        LoadReason::AfterFailure(_) => bytes + min_bytes(),
     });
     let coordinator_log = CoordinatorLog::new(partition, bytes);
     Ok(Coordinator::start(
@@ -115,12 +115,12 @@ fn begin_epoch(partition: &Rc<Partition>) {
         received_at: now,
         turn: now,
         completion: Rc::new(IgnoreResult),
-        place: LaneSlot(0),
+        slot: LaneSlot(0),
         acks: Acks::All,
     };
-    if let Err(refusal) = partition.append(produced) {
+    if let Err(rejection) = partition.append(produced) {
         // With too few in-sync replicas, the coordinator still serves requests that need no write.
-        millrace_log::debug!(log = %partition.id(), %refusal, "cannot write the coordinator's initial record");
+        millrace_log::debug!(log = %partition.id(), refusal = %rejection, "cannot write the coordinator's initial record");
     }
 }
 
@@ -128,7 +128,7 @@ fn begin_epoch(partition: &Rc<Partition>) {
 struct IgnoreResult;
 
 impl Settle for IgnoreResult {
-    fn settle(&self, _place: LaneSlot, _outcome: Outcome) {}
+    fn settle(&self, _slot: LaneSlot, _outcome: Outcome) {}
 }
 
 /// Statistics of a replay.
@@ -143,7 +143,7 @@ struct ReplayStats {
 async fn replay(
     partition: &Rc<Partition>,
     machine: &mut impl Machine,
-) -> Result<ReplayStats, Refusal> {
+) -> Result<ReplayStats, Rejection> {
     let (log, seed) = (partition.log(), partition.id().checksum_seed());
     let mut stats = ReplayStats::default();
     let mut scratch = Decompressor::new();
@@ -151,17 +151,17 @@ async fn replay(
     let mut next = log.log_start();
     while next < log.readable_end() {
         let runs = log.read(next, READ_LEN, log.readable_end()).await;
-        let runs = runs.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        let runs = runs.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         for run in &runs {
             let mut bytes = run.as_bytes();
             while !bytes.is_empty() {
                 let frame = Frame::check_stored(bytes, seed)
-                    .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                    .map_err(|error| Rejection::new(error.code(), error.to_string()))?;
                 bytes = &bytes[frame.len()..];
                 stats.bytes += frame.len() as u64;
                 let records = replay_frame(&frame, next, machine, &mut scratch);
-                stats.records += records.map_err(|why| unreadable(&frame, &why))?;
-                time_slice.go_on().await;
+                stats.records += records.map_err(|reason| unreadable(&frame, &reason))?;
+                time_slice.proceed().await;
             }
             next = run.next;
         }
@@ -208,9 +208,9 @@ fn replay_frame(
 }
 
 /// Builds the error for an unreadable batch. Skipping it would lose acknowledged state.
-fn unreadable(frame: &Frame<'_>, why: &str) -> Refusal {
+fn unreadable(frame: &Frame<'_>, reason: &str) -> Rejection {
     let offset = frame.header().base_offset;
     let message =
-        format!("the batch at offset {offset} of a coordinator's log cannot be read: {why}");
-    Refusal::new(ErrorCode::KafkaStorageError, message)
+        format!("the batch at offset {offset} of a coordinator's log cannot be read: {reason}");
+    Rejection::new(ErrorCode::KafkaStorageError, message)
 }

@@ -71,7 +71,7 @@ pub(super) struct CoordinatorLog {
 impl CoordinatorLog {
     /// Creates a writer for a log of which `bytes` were replayed.
     pub(super) fn new(partition: Rc<Partition>, bytes: u64) -> Self {
-        // A refused append would unload the coordinator and disturb all of its groups.
+        // A rejected append would unload the coordinator and disturb all of its groups.
         partition.log().admit_all_producers();
         Self {
             partition,
@@ -121,7 +121,7 @@ impl CoordinatorLog {
         batch: &LogBatch,
         now: Timestamp,
         completion: &Rc<dyn Settle>,
-        place: LaneSlot,
+        slot: LaneSlot,
     ) -> Result<(), ErrorCode> {
         let built;
         let sent = match batch {
@@ -149,11 +149,11 @@ impl CoordinatorLog {
             received_at: started_at,
             turn: started_at,
             completion: Rc::clone(completion),
-            place,
+            slot,
             acks: Acks::All,
         };
         let appended = self.partition.append(produced);
-        appended.map_err(|refusal| refusal.code)
+        appended.map_err(|rejection| rejection.code)
     }
 
     fn build(

@@ -74,7 +74,7 @@ pub trait Machine: Sized + 'static {
     fn moved() -> Self::Response;
 
     /// Carries out a machine-specific action.
-    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: Self::Action);
+    fn execute(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: Self::Action);
 
     /// Checks that the log would accept the writes that an input causes. If not, the machine never
     /// sees the input.

@@ -10,7 +10,7 @@
 //! | `log` | appends and their results |
 //! | `checkpoint` | keeps the log short |
 //! | `deadline_timer` | the coordinator's timer |
-//! | `answer` | pending responses |
+//! | `response` | pending responses |
 //!
 //! The shard that receives a request finds the partition and passes the request to the owning
 //! shard, which may be itself. That shard loads the coordinator if necessary and calls it.
@@ -20,7 +20,6 @@
 //! ending must complete. So after startup the shard also loads, one at a time in the background,
 //! every coordinator whose log has a directory, which means every one that was ever used.
 
-mod answer;
 mod checkpoint;
 #[expect(
     clippy::module_inception,
@@ -32,6 +31,7 @@ pub mod groups;
 mod load;
 mod log;
 mod machine;
+mod response;
 mod topic;
 pub mod transactions;
 
@@ -42,11 +42,11 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
@@ -64,15 +64,15 @@ const LOAD_WAIT: Duration = Duration::from_secs(5);
 const LOAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the error of a failed load is cached before the next request retries.
-const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Delay before reloading a coordinator after a failed write. It doubles with each failure up to
 /// the maximum, so that a full disk does not cause constant reloads.
 const RELOAD_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_RELOAD_PAUSE: Duration = Duration::from_secs(8);
+const MAX_RELOAD_PAUSE: Duration = Duration::from_secs(8);
 
 /// The delay is reset after this long without a failed write.
-const RELOADS_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+const RELOADS_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// Pause between two coordinator loads after startup.
 const WAKE_PAUSE: Duration = Duration::from_millis(10);
@@ -83,7 +83,7 @@ pub struct Coordinators<M: Machine> {
     /// The time of each coordinator's last failed write, and the reload delay used.
     failures: RefCell<BTreeMap<LogId, (Instant, Duration)>>,
     /// Notified when a slot leaves [`Slot::Loading`].
-    changed: Notice,
+    changed: Notify,
     /// Raised once every coordinator whose log has a directory has a slot.
     all_found: Signal<()>,
     shared: M::Shared,
@@ -101,7 +101,7 @@ enum Slot<M: Machine> {
 
 /// A coordinator that could not be loaded.
 struct FailedLoad {
-    refusal: Refusal,
+    rejection: Rejection,
     since: Instant,
     /// The leader epoch of the attempt.
     epoch: Option<LeaderEpoch>,
@@ -112,7 +112,7 @@ impl<M: Machine> Default for Coordinators<M> {
         Self {
             slots: RefCell::default(),
             failures: RefCell::default(),
-            changed: Notice::default(),
+            changed: Notify::default(),
             all_found: Signal::default(),
             shared: M::Shared::default(),
             clock_origin: (clock::timestamp(), millrace_runtime::now()),
@@ -138,9 +138,9 @@ impl<M: Machine> Service for Coordinators<M> {
         M::configured(self, shard);
     }
 
-    fn clock_turned(&self) {
+    fn clock_advanced(&self) {
         for coordinator in self.all_loaded() {
-            coordinator.clock_turned();
+            coordinator.clock_advanced();
         }
     }
 }
@@ -177,7 +177,7 @@ impl<M: Machine> Coordinators<M> {
     }
 
     /// Returns the coordinator, loading it if necessary.
-    async fn loaded(&self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Coordinator<M>>, Refusal> {
+    async fn loaded(&self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Coordinator<M>>, Rejection> {
         if let Some(Slot::Loaded(coordinator)) = self.slots.borrow().get(&log) {
             return Ok(Rc::clone(coordinator));
         }
@@ -187,7 +187,10 @@ impl<M: Machine> Coordinators<M> {
                 "the {} of this coordinator are being loaded; try again",
                 M::WHAT
             );
-            Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
+            Err(Rejection::new(
+                ErrorCode::CoordinatorLoadInProgress,
+                message,
+            ))
         };
         or(self.once_loaded(shard, log), too_long).await
     }
@@ -196,16 +199,16 @@ impl<M: Machine> Coordinators<M> {
         &self,
         shard: &Rc<Shard>,
         log: LogId,
-    ) -> Result<Rc<Coordinator<M>>, Refusal> {
+    ) -> Result<Rc<Coordinator<M>>, Rejection> {
         loop {
             shard.metadata().led(log)?;
             let changed = self.changed.notified();
             match self.slots.borrow_mut().entry(log).or_insert(Slot::Unloaded) {
                 Slot::Loaded(coordinator) => return Ok(Rc::clone(coordinator)),
                 Slot::Failed(failure)
-                    if millrace_runtime::elapsed(failure.since) < LOAD_AGAIN_AFTER =>
+                    if millrace_runtime::elapsed(failure.since) < LOAD_RETRY_DELAY =>
                 {
-                    return Err(failure.refusal.clone());
+                    return Err(failure.rejection.clone());
                 }
                 Slot::Loading => {}
                 slot @ (Slot::Unloaded | Slot::Failed(..)) => {
@@ -220,17 +223,17 @@ impl<M: Machine> Coordinators<M> {
     /// Loads in a separate task, because the requester may go away while others wait.
     // Not inlined, so that the protocol crates share this crate's instances.
     #[inline(never)]
-    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, occasion: LoadReason) {
+    fn begin_load(&self, shard: &Rc<Shard>, log: LogId, load_reason: LoadReason) {
         let task = Rc::clone(shard);
         shard.spawn_catch_up_detached(async move {
-            if let LoadReason::AfterFailure(pause) = occasion {
+            if let LoadReason::AfterFailure(pause) = load_reason {
                 sleep(pause).await;
             }
             let epoch = task.metadata().led(log).ok();
-            let slot = match load::load::<M>(&task, log, occasion).await {
+            let slot = match load::load::<M>(&task, log, load_reason).await {
                 Ok(coordinator) if coordinator.has_ended() => return,
                 Ok(coordinator) => Slot::Loaded(coordinator),
-                Err(refusal) if refusal.code == ErrorCode::NotLeaderOrFollower => {
+                Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower => {
                     let coordinators = task.coordinators::<M>();
                     // This broker may be about to lead, and deadlines must fire without a request,
                     // so check again after a pause. The slot stays occupied meanwhile, or a waiting
@@ -241,13 +244,13 @@ impl<M: Machine> Coordinators<M> {
                     coordinators.changed.notify();
                     return coordinators.leadership_changed(&task, log);
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     let name = partition_name(&task.metadata().name(log.topic), log);
                     let what = M::WHAT;
-                    millrace_log::error!(partition = %name, %refusal, "{what} cannot be loaded");
+                    millrace_log::error!(partition = %name, refusal = %rejection, "{what} cannot be loaded");
                     let since = millrace_runtime::now();
                     Slot::Failed(FailedLoad {
-                        refusal,
+                        rejection,
                         since,
                         epoch,
                     })
@@ -289,27 +292,25 @@ impl<M: Machine> Coordinators<M> {
         }
     }
 
-    /// Reloads a coordinator that has discarded its machine because of `why`.
-    fn reload(&self, shard: &Rc<Shard>, ended: &Rc<Coordinator<M>>, why: ErrorCode) {
+    /// Reloads a coordinator that has discarded its machine because of `reason`.
+    fn reload(&self, shard: &Rc<Shard>, ended: &Rc<Coordinator<M>>, reason: ErrorCode) {
         let log = ended.log();
         self.slots.borrow_mut().insert(log, Slot::Loading);
-        let pause = match why {
+        let pause = match reason {
             // The log is healthy: only the leader or the epoch has changed.
             ErrorCode::NotLeaderOrFollower => LOAD_PAUSE,
             _ => self.pause_after_failure(log),
         };
-        let occasion = LoadReason::AfterFailure(pause);
-        self.begin_load(shard, log, occasion);
+        let load_reason = LoadReason::AfterFailure(pause);
+        self.begin_load(shard, log, load_reason);
     }
 
     fn pause_after_failure(&self, log: LogId) -> Duration {
         let mut failures = self.failures.borrow_mut();
         let recent = failures
             .get(&log)
-            .filter(|(since, _)| millrace_runtime::elapsed(*since) < RELOADS_FORGOTTEN_AFTER);
-        let pause = recent.map_or(RELOAD_PAUSE, |(_, last)| {
-            (*last * 2).min(LONGEST_RELOAD_PAUSE)
-        });
+            .filter(|(since, _)| millrace_runtime::elapsed(*since) < RELOADS_RESET_AFTER);
+        let pause = recent.map_or(RELOAD_PAUSE, |(_, last)| (*last * 2).min(MAX_RELOAD_PAUSE));
         failures.insert(log, (millrace_runtime::now(), pause));
         pause
     }
@@ -361,7 +362,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
 }
 
 /// Loads and returns every coordinator of this shard that was ever used.
-async fn all_here<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>>>, Refusal> {
+async fn all_local<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>>>, Rejection> {
     let coordinators = shard.coordinators::<M>();
     coordinators.all_found.wait().await;
     let logs: Vec<LogId> = coordinators.slots.borrow().keys().copied().collect();
@@ -374,8 +375,8 @@ async fn all_here<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>
 
 /// Maps an error to a coordinator error code. Clients see storage and shard failures as an
 /// unavailable coordinator.
-fn code_of(refusal: &Refusal) -> ErrorCode {
-    match refusal.code {
+fn code_of(rejection: &Rejection) -> ErrorCode {
+    match rejection.code {
         code @ (ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => code,
         ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
         _ => ErrorCode::CoordinatorNotAvailable,

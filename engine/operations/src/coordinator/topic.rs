@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_config::config::Config;
 use millrace_controller::random_topic_id;
 use millrace_model::{ErrorCode, LogId, SHORT_BATCH_LEN, TopicId, coordinator_partition};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterRequest, NamedOwner};
 use millrace_shard::shard::{Shard, partition_count};
 
@@ -55,17 +55,17 @@ impl CoordinatorTopic {
     }
 
     /// Returns the topic, creating it on first use.
-    pub(super) async fn find_or_create(self, shard: &Rc<Shard>) -> Result<KnownTopic, Refusal> {
+    pub(super) async fn find_or_create(self, shard: &Rc<Shard>) -> Result<KnownTopic, Rejection> {
         if let Some(topic) = self.find(shard) {
             return Ok(topic);
         }
         match self.create(shard).await {
             Ok(()) => {}
             // It was created concurrently.
-            Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => {}
-            Err(refusal) => return Err(refusal),
+            Err(rejection) if rejection.code == ErrorCode::TopicAlreadyExists => {}
+            Err(rejection) => return Err(rejection),
         }
-        let missing = || Refusal::new(ErrorCode::CoordinatorNotAvailable, "try again later");
+        let missing = || Rejection::new(ErrorCode::CoordinatorNotAvailable, "try again later");
         self.find(shard).ok_or_else(missing)
     }
 
@@ -73,9 +73,10 @@ impl CoordinatorTopic {
     /// them, every write is durable before it is acknowledged, the largest record fits in one
     /// batch, and a wall-clock jump cannot make a timestamp invalid. Segments do not roll by time,
     /// because they would accumulate until the next checkpoint.
-    async fn create(self, shard: &Rc<Shard>) -> Result<(), Refusal> {
-        let id = random_topic_id()
-            .map_err(|error| Refusal::new(ErrorCode::CoordinatorNotAvailable, error.to_string()))?;
+    async fn create(self, shard: &Rc<Shard>) -> Result<(), Rejection> {
+        let id = random_topic_id().map_err(|error| {
+            Rejection::new(ErrorCode::CoordinatorNotAvailable, error.to_string())
+        })?;
         let layout = (self.layout)(&shard.config());
         let replication = replication(shard, layout.replicas);
         let any_time = i64::MAX.to_string();

@@ -8,7 +8,7 @@ use futures_lite::future::or;
 use millrace_delays::{Checkpoint, Page, SortedSpill};
 use millrace_model::{BatchBuilder, BatchSpec, Compression, Offset};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::clock;
 use millrace_shard::partition::Partition;
@@ -59,7 +59,7 @@ impl Checkpoints {
     }
 
     /// Runs until a log fails or the leadership ends.
-    pub(super) async fn run(mut self, mover: &Mover) -> Result<Infallible, Refusal> {
+    pub(super) async fn run(mut self, mover: &Mover) -> Result<Infallible, Rejection> {
         loop {
             // The limits may have risen since reading was paused, so that no spill follows.
             mover.wake.notify();
@@ -90,7 +90,7 @@ impl Checkpoints {
         self.prefers_memory = !self.prefers_memory;
     }
 
-    async fn spill(&self, mover: &Mover) -> Result<(), Refusal> {
+    async fn spill(&self, mover: &Mover) -> Result<(), Rejection> {
         let _permit = mover.memory.spill_permit().await;
         let limits = mover.limits();
         let begin = |log_bytes| mover.schedule.borrow().begin_spill(&limits, log_bytes);
@@ -103,7 +103,7 @@ impl Checkpoints {
             if let Some(page) = reading::page(&mover.stored.partition, Offset(offset)).await? {
                 spill.add(page);
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         let spill = blocking(move || spill.sort(PAGE_BYTES)).await;
         let first_page = mover.stored.end();
@@ -176,7 +176,7 @@ async fn until(mover: &Mover, is_done: impl Fn() -> bool) {
 
 /// Appends a spill's pages. It does not wait for followers, because a slow one would then block the
 /// spills of other partitions.
-async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Refusal> {
+async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Rejection> {
     let mut time_slice = TimeSlice::default();
     for page in spill.pages() {
         stored
@@ -185,12 +185,12 @@ async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Refu
         if stored.partition.log().pending_bytes() >= WRITE_BYTES {
             time_slice.awaiting(stored.written()).await?;
         }
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
     stored.written().await
 }
 
-fn batch(key: &[u8], value: &[u8], compression: Compression) -> Result<Vec<u8>, Refusal> {
+fn batch(key: &[u8], value: &[u8], compression: Compression) -> Result<Vec<u8>, Rejection> {
     let spec = BatchSpec {
         compression,
         ..BatchSpec::default()

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, Gauge};
@@ -37,7 +37,7 @@ use mover::Mover;
 
 /// Delay before a failed mover is loaded again. It doubles with each failure, up to the maximum.
 const RELOAD_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_RELOAD_PAUSE: Duration = Duration::from_secs(5);
+const MAX_RELOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// The movers of a shard.
 #[derive(Default)]
@@ -52,7 +52,7 @@ struct Term {
     ended: Signal<()>,
     mover: RefCell<Weak<Mover>>,
     /// The error that ended the last mover.
-    failure: RefCell<Option<Refusal>>,
+    failure: RefCell<Option<Rejection>>,
     /// When the partition was first reported as blocked.
     blocked_since: Cell<Option<Timestamp>>,
 }
@@ -64,7 +64,7 @@ impl Service for Movers {
         }
     }
 
-    fn clock_turned(&self) {
+    fn clock_advanced(&self) {
         for mover in self.loaded() {
             mover.wake.notify();
         }
@@ -147,7 +147,7 @@ impl Term {
     fn blocked(&self, log: LogId) -> Option<Blocked> {
         let since = self.blocked_since.take();
         let message = match &*self.failure.borrow() {
-            Some(refusal) => format!("delayed delivery fails: {refusal}"),
+            Some(rejection) => format!("delayed delivery fails: {rejection}"),
             None if self.mover.borrow().upgrade()?.is_full() => {
                 "it rejects records because the delayed ones have reached delivery.delay.max.bytes; raise that setting".to_owned()
             }
@@ -168,23 +168,23 @@ impl Term {
         shard.joined().wait().await;
         let mut pause = RELOAD_PAUSE;
         loop {
-            let began = millrace_runtime::now();
-            let Err(refusal) = self.run(shard, log).await;
-            if refusal.code != ErrorCode::NotLeaderOrFollower {
+            let started_at = millrace_runtime::now();
+            let Err(rejection) = self.run(shard, log).await;
+            if rejection.code != ErrorCode::NotLeaderOrFollower {
                 let name = partition_name(&shard.metadata().name(log.topic), log);
-                millrace_log::error!(partition = %name, %refusal, "delayed delivery has failed and will be retried");
+                millrace_log::error!(partition = %name, refusal = %rejection, "delayed delivery has failed and will be retried");
                 shard.metrics().count(Counter::DelayedFailures);
-                self.failure.replace(Some(refusal));
+                self.failure.replace(Some(rejection));
             }
-            if millrace_runtime::elapsed(began) > LONGEST_RELOAD_PAUSE {
+            if millrace_runtime::elapsed(started_at) > MAX_RELOAD_PAUSE {
                 pause = RELOAD_PAUSE;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_RELOAD_PAUSE);
+            pause = (pause * 2).min(MAX_RELOAD_PAUSE);
         }
     }
 
-    async fn run(&self, shard: &Rc<Shard>, log: LogId) -> Result<Infallible, Refusal> {
+    async fn run(&self, shard: &Rc<Shard>, log: LogId) -> Result<Infallible, Rejection> {
         let memory = shard
             .service::<Movers>()
             .memory
@@ -201,6 +201,6 @@ impl Term {
     }
 }
 
-fn storage_error(error: impl ToString) -> Refusal {
-    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+fn storage_error(error: impl ToString) -> Rejection {
+    Rejection::new(ErrorCode::KafkaStorageError, error.to_string())
 }

@@ -12,10 +12,10 @@ use millrace_model::{
     BatchSpec, Companion, Compression, CompressionType, LeaderEpoch, LogId, Offset, Timestamp,
 };
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{blocking, sleep};
 use millrace_shard::metrics::{Counter, ShardMetrics};
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_shard::{clock, join};
@@ -36,7 +36,7 @@ const FEW_RECORDS: u64 = 256;
 const COMPRESSED_ON_SHARD: usize = 16 << 10;
 
 /// Timers do not follow the wall clock, so a forward jump is noticed after at most this long.
-const LONGEST_SLEEP: Duration = Duration::from_secs(10);
+const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// How long a transaction is open before the records behind it are searched for due ones, and the
 /// pause between searches.
@@ -58,9 +58,9 @@ pub(super) struct Mover {
     /// The total weight of the delivered records.
     pub(super) delivered_bytes: Cell<u64>,
     /// Notified when delivery may have new work that no log reports.
-    pub(super) wake: Notice,
+    pub(super) wake: Notify,
     /// Notified after each step of delivery.
-    pub(super) stepped: Notice,
+    pub(super) stepped: Notify,
     /// The earliest known due time of the records that an open transaction holds back.
     blocked_due: Cell<Option<Timestamp>>,
 }
@@ -79,7 +79,7 @@ impl Mover {
         log: LogId,
         epoch: LeaderEpoch,
         memory: MemoryShare,
-    ) -> Result<(Self, Checkpoints), Refusal> {
+    ) -> Result<(Self, Checkpoints), Rejection> {
         let waiting = open(shard, log.companion(Companion::Waiting), epoch).await?;
         let stored = open(shard, log.companion(Companion::Schedule), epoch).await?;
         let stored = OutputLog::new(stored, epoch);
@@ -107,8 +107,8 @@ impl Mover {
             schedule: RefCell::new(Schedule::new(checkpoint)),
             delivered_end: Cell::new(visible.end()),
             delivered_bytes: Cell::new(0),
-            wake: Notice::default(),
-            stepped: Notice::default(),
+            wake: Notify::default(),
+            stepped: Notify::default(),
             blocked_due: Cell::default(),
             waiting,
             visible,
@@ -120,7 +120,7 @@ impl Mover {
     }
 
     /// Delivers records until a log fails or the leadership ends.
-    pub(super) async fn run(&self, shard: &Shard) -> Result<Infallible, Refusal> {
+    pub(super) async fn run(&self, shard: &Shard) -> Result<Infallible, Rejection> {
         let (movers, metrics) = (shard.service::<Movers>(), shard.metrics());
         let (mut in_flight, mut time_slice) = (VecDeque::new(), TimeSlice::default());
         loop {
@@ -131,14 +131,14 @@ impl Mover {
             self.report();
             movers.reclaim_memory();
             match has_pages || has_delivered || has_input {
-                true => time_slice.go_on().await,
+                true => time_slice.proceed().await,
                 false => time_slice.awaiting(or(changed, self.deadline())).await,
             }
         }
     }
 
     /// Finds the due times behind long transactions, which the schedule does not see.
-    pub(super) async fn watch_blocked(&self) -> Result<Infallible, Refusal> {
+    pub(super) async fn watch_blocked(&self) -> Result<Infallible, Rejection> {
         loop {
             let stable = self.waiting.stable_end();
             if stable >= self.waiting.readable_end() {
@@ -164,7 +164,7 @@ impl Mover {
                     .map(|it| it.key().due.max(input.appended));
                 self.blocked_due.set(due.chain(known).min());
                 next = input.end;
-                time_slice.go_on().await;
+                time_slice.proceed().await;
             }
             self.blocked_due.set(None);
         }
@@ -223,7 +223,7 @@ impl Mover {
     async fn deadline(&self) {
         let deadline = self.schedule.borrow().deadline();
         match deadline.and_then(clock::until) {
-            Some(wait) => sleep(wait.min(LONGEST_SLEEP)).await,
+            Some(wait) => sleep(wait.min(MAX_SLEEP)).await,
             None => pending().await,
         }
     }
@@ -232,7 +232,7 @@ impl Mover {
         STEP_BYTES.min(self.memory.in_flight_limit())
     }
 
-    async fn read_input(&self) -> Result<bool, Refusal> {
+    async fn read_input(&self) -> Result<bool, Rejection> {
         let from = self.schedule.borrow().next_ticket();
         let stop = self.schedule.borrow().wants_input(&self.limits());
         let end = stop.map_or(from, |stop| stop.min(self.waiting.stable_end()));
@@ -253,7 +253,7 @@ impl Mover {
         Ok(true)
     }
 
-    async fn read_pages(&self) -> Result<bool, Refusal> {
+    async fn read_pages(&self) -> Result<bool, Rejection> {
         let runs = self
             .schedule
             .borrow()
@@ -273,7 +273,7 @@ impl Mover {
         &self,
         in_flight: &mut VecDeque<InFlight>,
         metrics: &ShardMetrics,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         let position = self.delivered_bytes.get();
         let must_commit = |batch: &mut InFlight| {
             batch.end <= self.visible.partition.high_watermark()
@@ -308,7 +308,7 @@ impl Mover {
         Ok(true)
     }
 
-    async fn build(&self, delivery: Delivery, weight: usize) -> Result<Vec<u8>, Refusal> {
+    async fn build(&self, delivery: Delivery, weight: usize) -> Result<Vec<u8>, Rejection> {
         let settings = self.visible.partition.log().settings();
         let (compression, level) = match settings.compression_type {
             CompressionType::Producer => (delivery.codec(), None),
@@ -332,7 +332,11 @@ impl Mover {
 }
 
 /// Opens one of the partition's logs as its leader.
-async fn open(shard: &Rc<Shard>, log: LogId, epoch: LeaderEpoch) -> Result<Rc<Partition>, Refusal> {
+async fn open(
+    shard: &Rc<Shard>,
+    log: LogId,
+    epoch: LeaderEpoch,
+) -> Result<Rc<Partition>, Rejection> {
     let partition = shard.partition(log).await?;
     partition.leadership().await;
     check_epoch(&partition, epoch)?;

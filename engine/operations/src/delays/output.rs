@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_runtime::sleep;
 use millrace_shard::partition::Partition;
@@ -46,7 +46,7 @@ impl OutputLog {
         }
     }
 
-    pub(super) async fn append(&self, batch: Vec<u8>) -> Result<(), Refusal> {
+    pub(super) async fn append(&self, batch: Vec<u8>) -> Result<(), Rejection> {
         self.partition.room(batch.len()).await;
         self.check()?;
         self.end.set(self.partition.append_copy(batch.into())?);
@@ -54,18 +54,18 @@ impl OutputLog {
     }
 
     /// Waits until everything before `end` is committed.
-    pub(super) async fn committed(&self, end: Offset) -> Result<(), Refusal> {
+    pub(super) async fn committed(&self, end: Offset) -> Result<(), Rejection> {
         self.until(|| self.partition.readable_end() >= end).await
     }
 
     /// Waits until everything appended is durable on this broker.
-    pub(super) async fn written(&self) -> Result<(), Refusal> {
+    pub(super) async fn written(&self) -> Result<(), Rejection> {
         self.until(|| self.partition.log().readable_end() >= self.end())
             .await
     }
 
     /// Returns an error if the leadership has ended or a write was lost.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Rejection> {
         check_epoch(&self.partition, self.epoch)?;
         match self.partition.log().accepted_end() == self.end() {
             true => Ok(()),
@@ -73,7 +73,7 @@ impl OutputLog {
         }
     }
 
-    async fn until(&self, is_done: impl Fn() -> bool) -> Result<(), Refusal> {
+    async fn until(&self, is_done: impl Fn() -> bool) -> Result<(), Rejection> {
         loop {
             let changed = self.partition.changed();
             self.check()?;
@@ -86,11 +86,11 @@ impl OutputLog {
 }
 
 /// Returns an error unless this broker leads the log in `epoch`.
-pub(super) fn check_epoch(partition: &Partition, epoch: LeaderEpoch) -> Result<(), Refusal> {
+pub(super) fn check_epoch(partition: &Partition, epoch: LeaderEpoch) -> Result<(), Rejection> {
     partition.check_leads()?;
     if partition.leads_in() == Some(epoch) && partition.ended_with().is_none() {
         return Ok(());
     }
     let message = "the leader epoch has ended";
-    Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+    Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
 }

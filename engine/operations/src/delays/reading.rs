@@ -6,7 +6,7 @@ use millrace_delays::{Checkpoint, Cursor, Delivery, Input, Page, WaitingRecord};
 use millrace_model::batch::{CompressionError, FILTER_LIMIT};
 use millrace_model::{BatchError, Decompressor, Frame, LeaderEpoch, Offset, Record, RecordBatch};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_shard::partition::{Access, Partition};
 use millrace_storage::disk::ShardDisk;
@@ -24,7 +24,7 @@ pub(super) async fn input(
     waiting: &Partition,
     range: Range<Offset>,
     max_bytes: usize,
-) -> Result<Input, Refusal> {
+) -> Result<Input, Rejection> {
     let (log, mut input) = (waiting.log(), Input::default());
     if range.start < log.log_start() {
         millrace_log::error!(partition = waiting.name(), from = %range.start, to = %log.log_start(), "waiting records were deleted, and no checkpoint lists them");
@@ -70,7 +70,7 @@ pub(super) async fn input(
 
 /// Reads a page of the schedule log. Returns `None` if it was deleted, or lost to corruption, which
 /// the log reports.
-pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Page>, Refusal> {
+pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Page>, Rejection> {
     let runs = match stored.log().read(offset, 1, Offset(u64::MAX)).await {
         Err(ReadError::OutOfRange { start, .. }) if offset < start => return Ok(None),
         runs => runs.map_err(read_error(stored))?,
@@ -86,7 +86,7 @@ pub(super) async fn page(stored: &Partition, offset: Offset) -> Result<Option<Pa
 /// Returns the last checkpoint of the schedule log, and the epoch in which it was written.
 pub(super) async fn last_checkpoint(
     stored: &Partition,
-) -> Result<Option<(Checkpoint, LeaderEpoch)>, Refusal> {
+) -> Result<Option<(Checkpoint, LeaderEpoch)>, Rejection> {
     let checkpoint = |record: &Record<'_>| {
         value_of(record, Checkpoint::KEY)
             .map(Checkpoint::decode)
@@ -99,7 +99,7 @@ pub(super) async fn last_checkpoint(
 pub(super) async fn last_cursor(
     visible: &Partition,
     from: Offset,
-) -> Result<Option<(Cursor, LeaderEpoch)>, Refusal> {
+) -> Result<Option<(Cursor, LeaderEpoch)>, Rejection> {
     // Like retention, eviction keeps the last cursor until a checkpoint includes it.
     let from = from.max(visible.log().local_start());
     find_last(visible, from, Delivery::cursor_of).await
@@ -114,7 +114,7 @@ async fn find_last<T: Send + 'static, E: ToString>(
     partition: &Partition,
     floor: Offset,
     select: impl Fn(&Record<'_>) -> Result<Option<T>, E> + Copy + Send + 'static,
-) -> Result<Option<(T, LeaderEpoch)>, Refusal> {
+) -> Result<Option<(T, LeaderEpoch)>, Rejection> {
     let (log, mut scratch, mut time_slice) =
         (partition.log(), Decompressor::new(), TimeSlice::default());
     let mut end = log.readable_end();
@@ -140,7 +140,7 @@ async fn find_last<T: Send + 'static, E: ToString>(
             if let Some(found) = decode(frame, &mut scratch, select).await?.pop() {
                 return Ok(Some((found, frame.header().leader_epoch)));
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         end = block;
     }
@@ -148,14 +148,14 @@ async fn find_last<T: Send + 'static, E: ToString>(
 }
 
 /// Reports a failed read to its partition, which repairs corruption or gives up the leadership.
-fn read_error(partition: &Partition) -> impl Fn(ReadError) -> Refusal {
-    |error| Refusal::new(partition.read_failed(&error), error.to_string())
+fn read_error(partition: &Partition) -> impl Fn(ReadError) -> Rejection {
+    |error| Rejection::new(partition.read_failed(&error), error.to_string())
 }
 
 fn frames<'a>(
     partition: &Partition,
     runs: &'a [FrameRun<ShardDisk>],
-) -> Result<Vec<Frame<'a>>, Refusal> {
+) -> Result<Vec<Frame<'a>>, Rejection> {
     let (seed, mut frames) = (partition.id().checksum_seed(), Vec::new());
     for mut bytes in runs.iter().map(FrameRun::as_bytes) {
         while !bytes.is_empty() {
@@ -172,7 +172,7 @@ async fn decode<T: Send + 'static, E: ToString>(
     frame: &Frame<'_>,
     scratch: &mut Decompressor,
     select: impl Fn(&Record<'_>) -> Result<Option<T>, E> + Send + 'static,
-) -> Result<Vec<T>, Refusal> {
+) -> Result<Vec<T>, Rejection> {
     // A frame that replaces corrupt data has no records, but may have filler bytes.
     if frame.header().record_count == 0 {
         return Ok(Vec::new());

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::INTER_BROKER_REQUESTS;
 use millrace_runtime::sleep;
 use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::services::ServiceFuture;
 use millrace_wire::{InterBrokerApi, InterBrokerRequest, Response};
 use serde::Serialize;
@@ -45,7 +45,7 @@ pub(crate) trait TypedRequest: Serialize + DeserializeOwned + Send + 'static {
     fn timeout(&self) -> Duration;
 
     /// Performs the request on this broker.
-    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Self::Response, Refusal>>;
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Self::Response, Rejection>>;
 }
 
 /// The encoding of a response.
@@ -88,7 +88,7 @@ pub(crate) async fn call<R: TypedRequest>(
     shard: &Rc<Shard>,
     broker: BrokerId,
     request: R,
-) -> Result<R::Response, Refusal> {
+) -> Result<R::Response, Rejection> {
     match broker == shard.broker() || shard.peers().is_none() {
         true => request.serve(shard).await,
         false => Box::pin(call_remote(shard, broker, request)).await,
@@ -100,7 +100,7 @@ pub(crate) async fn call_remote<R: TypedRequest>(
     shard: &Shard,
     broker: BrokerId,
     request: R,
-) -> Result<R::Response, Refusal> {
+) -> Result<R::Response, Rejection> {
     let relay = match R::USES_RELAY {
         true => shard.relay_for(broker, RECEIVER).await,
         false => None,
@@ -113,7 +113,7 @@ pub(crate) async fn call_remote<R: TypedRequest>(
     let receiver = relay.unwrap_or((broker, RECEIVER));
     let sent = send(shard, receiver, message);
     let text = with_timeout(receiver.0, request.timeout(), R::TIMEOUT_CODE, sent).await?;
-    let response = beside(text.len() / ITEM_LEN, move || R::Response::decode(text)).await;
+    let response = offload(text.len() / ITEM_LEN, move || R::Response::decode(text)).await;
     response.map_err(|error| unexpected_response(broker, &error.to_string()))
 }
 
@@ -121,10 +121,10 @@ pub(crate) async fn call_remote<R: TypedRequest>(
 pub(crate) async fn handle<R: TypedRequest>(
     shard: &Rc<Shard>,
     message: InterBrokerRequest,
-) -> Result<String, Refusal> {
+) -> Result<String, Rejection> {
     let request: R = parse(message.body).await.map_err(|error| {
         let message = format!("this broker does not support the request: {error}");
-        Refusal::new(ErrorCode::InvalidRequest, message)
+        Rejection::new(ErrorCode::InvalidRequest, message)
     })?;
     let Some(broker) = message.forward_to else {
         return request.serve(shard).await.map(ResponseBody::encode);
@@ -145,7 +145,7 @@ async fn send(
     shard: &Shard,
     (broker, receiver): (BrokerId, ShardId),
     message: InterBrokerRequest,
-) -> Result<String, Refusal> {
+) -> Result<String, Rejection> {
     let peers = shard.other_brokers()?;
     let response = match shard.supported_feature_level() >= INTER_BROKER_REQUESTS {
         true => peers.call_inter_broker(broker, receiver, &message).await,
@@ -165,12 +165,12 @@ pub(crate) async fn with_timeout<T>(
     broker: BrokerId,
     timeout: Duration,
     code: ErrorCode,
-    response: impl Future<Output = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
+    response: impl Future<Output = Result<T, Rejection>>,
+) -> Result<T, Rejection> {
     let expired = async {
         sleep(timeout).await;
         let message = format!("broker {broker} is not responding");
-        Err(Refusal::new(code, message))
+        Err(Rejection::new(code, message))
     };
     or(response, expired).await
 }
@@ -179,7 +179,7 @@ pub(crate) async fn with_timeout<T>(
 pub(crate) async fn parse<T: DeserializeOwned + Send + 'static>(
     text: String,
 ) -> serde_json::Result<T> {
-    beside(text.len() / ITEM_LEN, move || serde_json::from_str(&text)).await
+    offload(text.len() / ITEM_LEN, move || serde_json::from_str(&text)).await
 }
 
 pub(crate) fn json(message: &impl Serialize) -> String {

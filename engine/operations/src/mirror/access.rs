@@ -11,9 +11,9 @@ use millrace_kafka::{
     AclCreation, AlterQuotaEntry, AlterQuotaOperation, DescribeAclsRequest,
     DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_model::{ErrorCode, MirrorStage};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity, ResourceType,
 };
@@ -98,7 +98,7 @@ pub(super) fn is_cutting_over(shard: &Shard, mirror: &str) -> bool {
 }
 
 /// Returns a topic of the mirror that the source no longer has.
-async fn lost_topic(shard: &Shard, client: &mut SourceClient) -> Result<Option<String>, Refusal> {
+async fn lost_topic(shard: &Shard, client: &mut SourceClient) -> Result<Option<String>, Rejection> {
     let topics = topics_of(shard, &client.name, None);
     let names = topics.iter().map(|it| it.topic.name.to_string());
     let metadata = client.metadata(shard, Some(names.collect())).await?;
@@ -121,7 +121,7 @@ impl AccessPlan {
             ("users", plan.compare_users(shard, client).await),
         ];
         for (what, result) in results {
-            let warning = |error: Refusal| format!("{what} are not compared: {}", error.message);
+            let warning = |error: Rejection| format!("{what} are not compared: {}", error.message);
             plan.warnings.extend(result.err().map(warning));
         }
         plan
@@ -142,9 +142,9 @@ impl AccessPlan {
     }
 
     /// Fails if a copy of `topic` might be readable by more users than the source's topic.
-    pub(super) fn check_topic(&self, shard: &Shard, topic: &str) -> Result<(), Refusal> {
-        if let Some(why) = self.acl_error.as_ref().filter(|_| !self.is_source_open) {
-            return Err(failure(format!("its ACLs are unknown: {why}")));
+    pub(super) fn check_topic(&self, shard: &Shard, topic: &str) -> Result<(), Rejection> {
+        if let Some(reason) = self.acl_error.as_ref().filter(|_| !self.is_source_open) {
+            return Err(failure(format!("its ACLs are unknown: {reason}")));
         }
         let applies = |it: &Acl| it.resource == ResourceType::Topic && it.applies_to(topic);
         let added = self.add.iter().map(|it| ("add", it));
@@ -202,8 +202,8 @@ impl AccessPlan {
         shard: &Shard,
         caller: &Caller<'_>,
         owner: (&Principal, IpAddr),
-    ) -> Result<(), Refusal> {
-        self.refuse_lockout(shard, owner)?;
+    ) -> Result<(), Rejection> {
+        self.reject_lockout(shard, owner)?;
         // Additions come first, so that no resource is without ACLs in between.
         for acls in self.add.chunks(ACLS_PER_COMMAND) {
             rules::exchange(shard, caller, Vec::new(), acls.to_vec()).await?;
@@ -231,11 +231,11 @@ impl AccessPlan {
         });
     }
 
-    fn refuse_lockout(
+    fn reject_lockout(
         &self,
         shard: &Shard,
         (principal, address): (&Principal, IpAddr),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if self.add.is_empty() && self.remove.is_empty() || !shard.access().setup().accepts_acls() {
             return Ok(());
         }
@@ -268,7 +268,7 @@ impl AccessPlan {
         shard: &Shard,
         client: &mut SourceClient,
         owner: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let request = DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,
@@ -325,7 +325,7 @@ impl AccessPlan {
         &mut self,
         shard: &Shard,
         client: &mut SourceClient,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let response = client
             .call_any(shard, DescribeClientQuotasRequest::default())
             .await?;
@@ -378,7 +378,7 @@ impl AccessPlan {
         &mut self,
         shard: &Shard,
         client: &mut SourceClient,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let request = DescribeUserScramCredentialsRequest { users: None };
         let response = client.call_any(shard, request).await?;
         check(response.error_code, "DescribeUserScramCredentials", None)?;

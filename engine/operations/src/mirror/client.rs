@@ -10,10 +10,10 @@ use millrace_kafka::{
     Call, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
 };
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_mirror::SourcePartition;
 use millrace_model::{ErrorCode, Offset, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_shard::shard::Shard;
 
@@ -60,7 +60,7 @@ impl SourceClient {
         shard: &Shard,
         address: &Address,
         request: R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, Rejection> {
         self.call_up_to(shard, address, i16::MAX, request).await
     }
 
@@ -71,7 +71,7 @@ impl SourceClient {
         address: &Address,
         highest: i16,
         request: R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, Rejection> {
         let mut connection = match self.connections.remove(address) {
             Some(connection) => connection,
             None => Box::pin(connect(shard, &self.name, address)).await?,
@@ -91,7 +91,7 @@ impl SourceClient {
         &mut self,
         shard: &Shard,
         topics: Option<Vec<String>>,
-    ) -> Result<SourceMetadata, Refusal> {
+    ) -> Result<SourceMetadata, Rejection> {
         let topic = |name| MetadataRequestTopic {
             name: Some(name),
             ..MetadataRequestTopic::default()
@@ -124,7 +124,7 @@ impl SourceClient {
         &mut self,
         shard: &Shard,
         request: R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, Rejection> {
         for address in Vec::from_iter(self.connections.keys().cloned()) {
             if let Ok(response) = self.call(shard, &address, request.clone()).await {
                 return Ok(response);
@@ -177,7 +177,7 @@ impl SourceMetadata {
         &self,
         name: &str,
         expected: TopicId,
-    ) -> Result<&MetadataResponseTopic, Refusal> {
+    ) -> Result<&MetadataResponseTopic, Rejection> {
         let is_there = |it: &&MetadataResponseTopic| {
             ErrorCode::from_i16(it.error_code) != ErrorCode::UnknownTopicOrPartition
         };
@@ -197,7 +197,7 @@ impl SourceMetadata {
         &self,
         topic: &MetadataResponseTopic,
         index: i32,
-    ) -> Result<(&Address, i32), Refusal> {
+    ) -> Result<(&Address, i32), Rejection> {
         let partitions = &topic.partitions;
         let at = partitions.binary_search_by_key(&index, |it| it.partition_index);
         let partition = &partitions[at.map_err(|_| failure("the source lacks the partition"))?];
@@ -208,7 +208,7 @@ impl SourceMetadata {
 }
 
 /// Reads the client file of a source.
-pub(super) async fn settings(shard: &Shard, name: &str) -> Result<ClientSettings, Refusal> {
+pub(super) async fn settings(shard: &Shard, name: &str) -> Result<ClientSettings, Rejection> {
     let config = shard.config();
     let Some(path) = config.mirror_sources.file(name).map(ToOwned::to_owned) else {
         let (broker, name) = (shard.broker(), visible(name, 100));
@@ -226,7 +226,7 @@ pub(super) async fn connect(
     shard: &Shard,
     name: &str,
     address: &Address,
-) -> Result<Connection, Refusal> {
+) -> Result<Connection, Rejection> {
     let connection = Connection::open(&settings(shard, name).await?, address).await?;
     match Definition::of(shard, name).map(|it| it.cluster_id) {
         Ok(expected) if expected != connection.cluster_id => Err(failure(format!(

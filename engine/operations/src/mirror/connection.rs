@@ -11,10 +11,10 @@ use millrace_kafka::{
     Response, SaslAuthenticateRequest, SaslHandshakeRequest, Versions, decode_response,
     encode_request_contiguous,
 };
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_model::{ErrorCode, MAX_BATCH_LEN};
 use millrace_net::tcp::TcpClient;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{blocking, detached, now, random_bits, sleep};
 
 use super::failure;
@@ -55,10 +55,11 @@ impl Connection {
     pub(super) async fn open(
         settings: &ClientSettings,
         address: &Address,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let name = format!("{}:{}", visible(&address.0, MAX_QUOTED), address.1);
         let stream = connect(settings, address).await;
-        let stream = stream.map_err(|why| failure(format!("cannot connect to {name}: {why}")))?;
+        let stream =
+            stream.map_err(|reason| failure(format!("cannot connect to {name}: {reason}")))?;
         let mut this = Self {
             stream,
             name,
@@ -89,7 +90,7 @@ impl Connection {
         self.versions.of(api)
     }
 
-    pub(super) async fn call<R: Call>(&mut self, request: R) -> Result<R::Response, Refusal> {
+    pub(super) async fn call<R: Call>(&mut self, request: R) -> Result<R::Response, Rejection> {
         self.call_up_to(i16::MAX, request).await
     }
 
@@ -98,14 +99,14 @@ impl Connection {
         &mut self,
         highest: i16,
         request: R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, Rejection> {
         if self.login_due.is_some_and(|due| now() >= due) {
             Box::pin(self.log_in()).await?;
         }
         self.send(highest, request.into()).await.map(R::response)
     }
 
-    async fn log_in(&mut self) -> Result<(), Refusal> {
+    async fn log_in(&mut self) -> Result<(), Rejection> {
         let Some(credentials) = self.settings.credentials.clone() else {
             return Ok(());
         };
@@ -120,29 +121,29 @@ impl Connection {
             let response = self
                 .exchange(SaslAuthenticateRequest { auth_bytes })
                 .await?;
-            let why = match credentials.password.expose() {
+            let reason = match credentials.password.expose() {
                 [b'"', .., b'"'] | [b'\'', .., b'\''] => {
                     Some("the quotes around the password count as a part of it")
                 }
                 _ => response.error_message.as_deref(),
             };
-            check(response.error_code, "the login", why)?;
+            check(response.error_code, "the login", reason)?;
             let lifetime = u32::try_from(response.session_lifetime_ms).ok();
             let lifetime = lifetime.filter(|ms| *ms > 0);
             self.login_due = lifetime.map(|ms| now() + Duration::from_millis(ms.into()) * 3 / 4);
             let next;
             (next, login) =
                 blocking(move || (login.step(response.auth_bytes.expose()), login)).await;
-            message = next.map_err(|why| self.error(why))?;
+            message = next.map_err(|reason| self.error(reason))?;
         }
         Ok(())
     }
 
-    async fn exchange<R: Call>(&mut self, request: R) -> Result<R::Response, Refusal> {
+    async fn exchange<R: Call>(&mut self, request: R) -> Result<R::Response, Rejection> {
         self.send(i16::MAX, request.into()).await.map(R::response)
     }
 
-    async fn send(&mut self, highest: i16, request: Request) -> Result<Response, Refusal> {
+    async fn send(&mut self, highest: i16, request: Request) -> Result<Response, Rejection> {
         let api = request.api();
         let Some(version) = self.version(api).map(|it| it.min(highest)) else {
             return Err(self.error(format!("it does not support {}", api.name())));
@@ -156,8 +157,8 @@ impl Connection {
         };
         let bytes = encode_request_contiguous(&header, &request).map_err(|it| self.error(it))?;
         let sent = within(READ_TIMEOUT, self.stream.send(&bytes)).await;
-        sent.map_err(|why| self.error(why))?;
-        let frame = self.receive().await.map_err(|why| self.error(why))?;
+        sent.map_err(|reason| self.error(reason))?;
+        let frame = self.receive().await.map_err(|reason| self.error(reason))?;
         match decode_response(api, version, frame) {
             Ok((id, response)) if id == self.correlation_id => Ok(response),
             Ok(_) => Err(self.error("a response does not match its request")),
@@ -183,13 +184,13 @@ impl Connection {
         Ok(frame.freeze())
     }
 
-    fn error(&self, why: impl std::fmt::Display) -> Refusal {
-        failure(format!("the source's broker {}: {why}", self.name))
+    fn error(&self, reason: impl std::fmt::Display) -> Rejection {
+        failure(format!("the source's broker {}: {reason}", self.name))
     }
 }
 
 /// Converts an error code in the source's response to `request`.
-pub(super) fn check(code: i16, request: &str, message: Option<&str>) -> Result<(), Refusal> {
+pub(super) fn check(code: i16, request: &str, message: Option<&str>) -> Result<(), Rejection> {
     if code == 0 {
         return Ok(());
     }
@@ -201,7 +202,7 @@ pub(super) fn check(code: i16, request: &str, message: Option<&str>) -> Result<(
     )))
 }
 
-fn with_protocol_hint(error: Refusal) -> Refusal {
+fn with_protocol_hint(error: Rejection) -> Rejection {
     failure(format!(
         "{}; check security.protocol and the client certificate",
         error.message
@@ -223,7 +224,9 @@ async fn connect(settings: &ClientSettings, (host, port): &Address) -> Result<Tc
         match within(CONNECT_TIMEOUT, connecting).await {
             Ok(stream) => return Ok(stream),
             // A failed handshake says more than the refusal of the name's other addresses.
-            Err(why) if cause.as_ref().is_none_or(|it| it.contains("refused")) => cause = Some(why),
+            Err(reason) if cause.as_ref().is_none_or(|it| it.contains("refused")) => {
+                cause = Some(reason)
+            }
             Err(_) => {}
         }
     }

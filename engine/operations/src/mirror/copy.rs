@@ -16,7 +16,7 @@ use millrace_model::{
     MirrorStage, MirrorState, Offset, RecordBatch, Timestamp, TransactionFlow, TransactionMarker,
     TransactionResult,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::MirrorChange;
 use millrace_replication::partition::Acks;
 use millrace_runtime::{Sleep, now, sleep};
@@ -76,12 +76,12 @@ pub(super) struct PartitionCopy {
 
 /// The reason why an attempt has ended.
 enum Stop {
-    Error(Refusal),
+    Error(Rejection),
     Fault(Fault),
 }
 
-impl From<Refusal> for Stop {
-    fn from(error: Refusal) -> Self {
+impl From<Rejection> for Stop {
+    fn from(error: Rejection) -> Self {
         Self::Error(error)
     }
 }
@@ -190,7 +190,7 @@ impl PartitionCopy {
     }
 
     pub(super) fn blocked(&self) -> Option<Blocked> {
-        let (since, why) = match self.state.stage {
+        let (since, reason) = match self.state.stage {
             // The first partition reports for the topic.
             MirrorStage::Diverged | MirrorStage::Stale if self.log.partition.0 == 0 => {
                 (self.state.since, self.state.cause.clone())
@@ -203,7 +203,7 @@ impl PartitionCopy {
             log: self.log,
             clients: BlockedClients::Mirror,
             since,
-            message: format!("mirror `{}` cannot copy it: {why}", self.state.mirror),
+            message: format!("mirror `{}` cannot copy it: {reason}", self.state.mirror),
         })
     }
 
@@ -243,13 +243,13 @@ impl PartitionCopy {
     }
 
     /// Records a fault in the metadata, because retention or compaction could hide it later.
-    async fn stop_topic(&self, shard: &Shard, to: MirrorStage, why: &str) {
+    async fn stop_topic(&self, shard: &Shard, to: MirrorStage, reason: &str) {
         let change = MirrorChange::SetStage {
             topics: vec![self.log.topic],
             from: None,
             to,
             cause: format!(
-                "partition {}: {why}; `millctl mirror resync` replaces the copy, and `failover` keeps it",
+                "partition {}: {reason}; `millctl mirror resync` replaces the copy, and `failover` keeps it",
                 self.log.partition
             ),
         };
@@ -257,14 +257,14 @@ impl PartitionCopy {
         drop(shard.controller().propose(change.into()).await);
     }
 
-    async fn open(&self, shard: &Rc<Shard>) -> Result<Rc<Partition>, Refusal> {
+    async fn open(&self, shard: &Rc<Shard>) -> Result<Rc<Partition>, Rejection> {
         shard.prepare_mirror_layout().await?;
         let partition = shard.partition(self.log).await?;
         self.partition.replace(Rc::downgrade(&partition));
         self.check_leads(&partition).map(|()| partition)
     }
 
-    fn check_leads(&self, partition: &Partition) -> Result<(), Refusal> {
+    fn check_leads(&self, partition: &Partition) -> Result<(), Rejection> {
         partition.check_leads()?;
         match partition.leads_in() == Some(self.epoch) && partition.ended_with().is_none() {
             true => Ok(()),
@@ -272,7 +272,7 @@ impl PartitionCopy {
         }
     }
 
-    async fn seal(&self, shard: &Rc<Shard>) -> Result<(), Refusal> {
+    async fn seal(&self, shard: &Rc<Shard>) -> Result<(), Rejection> {
         let partition = self.open(shard).await?;
         let writes = Rc::new(Writes::default());
         for marker in abort_markers(&partition) {
@@ -361,7 +361,7 @@ impl<'a> Attempt<'a> {
         copy: &'a Rc<PartitionCopy>,
         shard: &'a Rc<Shard>,
         partition: &'a Rc<Partition>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let (log, mut last, mut time) = (partition.log(), None, Timestamp(0));
         let end = log.accepted_end();
         loop {
@@ -445,7 +445,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Returns false if the log has not taken all steps in time. The rest is fetched again.
-    async fn append_all(&mut self, steps: &[Step<'_>], bytes: usize) -> Result<bool, Refusal> {
+    async fn append_all(&mut self, steps: &[Step<'_>], bytes: usize) -> Result<bool, Rejection> {
         if steps.is_empty() {
             return Ok(true);
         }
@@ -472,7 +472,7 @@ impl<'a> Attempt<'a> {
         or(append, late).await
     }
 
-    async fn append_step(&mut self, step: &Step<'_>, writes: &Rc<Writes>) -> Result<(), Refusal> {
+    async fn append_step(&mut self, step: &Step<'_>, writes: &Rc<Writes>) -> Result<(), Rejection> {
         match step {
             Step::AbortTransactions => {
                 for marker in abort_markers(self.partition) {
@@ -508,7 +508,7 @@ impl<'a> Attempt<'a> {
         input: BatchInput<'_>,
         len: usize,
         writes: &Rc<Writes>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let partition = self.partition;
         partition.room(FRAME_HEADER_LEN + len + FRAME_ALIGN).await;
         self.copy.check_leads(partition)?;
@@ -571,7 +571,7 @@ impl Writes {
         self: &Rc<Self>,
         partition: &Rc<Partition>,
         sent: BatchInput<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let now = now();
         partition.append(ProducedBatch {
             sent,
@@ -581,7 +581,7 @@ impl Writes {
             turn: now,
             growth: None,
             completion: Rc::clone(self) as Rc<dyn Settle>,
-            place: LaneSlot(0),
+            slot: LaneSlot(0),
             acks: Acks::All,
         })
     }

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use millrace_console::mirror::Selection;
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_mirror::Pattern;
 use millrace_model::{ErrorCode, MirrorStage, MirrorState, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, ConfigChange, MirrorChange};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
@@ -59,12 +59,12 @@ impl Definition {
         }
     }
 
-    pub(super) fn of(shard: &Shard, name: &str) -> Result<Self, Refusal> {
+    pub(super) fn of(shard: &Shard, name: &str) -> Result<Self, Rejection> {
         let cluster = shard.metadata().cluster();
         let value = |key| cluster.mirror(name).iter().find(|it| it.name == key);
         let Some(text) = value(DEFINITION) else {
             let message = format!("there is no mirror `{}`", visible(name, 100));
-            return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
+            return Err(Rejection::new(ErrorCode::ResourceNotFound, message));
         };
         let definition: Self =
             serde_json::from_str(&text.value).map_err(|it| failure(it.to_string()))?;
@@ -79,13 +79,17 @@ impl Definition {
         state.stage == MirrorStage::Promoted && state.since.0 <= self.earlier_until_ms
     }
 
-    pub(super) async fn store(&self, shard: &Shard, name: &str) -> Result<(), Refusal> {
+    pub(super) async fn store(&self, shard: &Shard, name: &str) -> Result<(), Rejection> {
         let text = serde_json::to_string(self).expect("the definition has no maps");
         define(shard, name, DEFINITION, Some(text)).await
     }
 }
 
-pub(super) async fn set_halted(shard: &Shard, name: &str, is_halted: bool) -> Result<(), Refusal> {
+pub(super) async fn set_halted(
+    shard: &Shard,
+    name: &str,
+    is_halted: bool,
+) -> Result<(), Rejection> {
     match Definition::of(shard, name)?.is_halted == is_halted {
         true => Ok(()),
         false => define(shard, name, HALTED, is_halted.then(String::new)).await,
@@ -97,7 +101,7 @@ async fn define(
     name: &str,
     key: &str,
     value: Option<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let first = (clock::timestamp().0 - YEAR_2020_MS).saturating_mul(PRODUCER_IDS_PER_MS);
     let change = MirrorChange::Define {
         name: name.to_owned(),
@@ -110,7 +114,7 @@ async fn define(
     propose(shard, change).await
 }
 
-pub(super) async fn propose(shard: &Shard, change: MirrorChange) -> Result<(), Refusal> {
+pub(super) async fn propose(shard: &Shard, change: MirrorChange) -> Result<(), Rejection> {
     shard.controller().propose(change.into()).await.map(drop)
 }
 
@@ -134,7 +138,7 @@ pub(super) async fn set_stage(
     topics: &[MirrorTopic],
     from: Option<MirrorStage>,
     to: MirrorStage,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let moves = |it: &&MirrorTopic| {
         it.state.stage.precedes(to) && from.is_none_or(|from| from == it.state.stage)
     };
@@ -155,6 +159,7 @@ pub(super) async fn set_stage(
     Ok(())
 }
 
-pub(super) fn pattern(text: &str) -> Result<Pattern, Refusal> {
-    Pattern::parse(text).map_err(|why| Refusal::new(ErrorCode::InvalidRegularExpression, why))
+pub(super) fn pattern(text: &str) -> Result<Pattern, Rejection> {
+    Pattern::parse(text)
+        .map_err(|reason| Rejection::new(ErrorCode::InvalidRegularExpression, reason))
 }

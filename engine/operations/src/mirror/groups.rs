@@ -18,7 +18,7 @@ use millrace_kafka::{
     ListedGroup, OffsetFetchRequest,
 };
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use super::client::{SourceClient, SourceMetadata};
 use super::connection::{Address, check};
 use super::definition::MirrorTopic;
 use super::failure;
-use super::peers::{self, PeerAnswer, PeerQuery, Positions, as_broker};
+use super::peers::{self, PeerQuery, PeerResponse, Positions, as_broker};
 use crate::coordinator::groups::Groups;
 use crate::operations::share_groups;
 
@@ -49,14 +49,14 @@ pub(super) struct GroupOffsets {
     /// When the topic became a mirror.
     since_ms: i64,
     offsets: Vec<GroupOffset>,
-    /// Whether the sender understands [`PeerAnswer::Outdated`].
+    /// Whether the sender understands [`PeerResponse::Outdated`].
     #[serde(default)]
     pub(super) counts_outdated: bool,
 }
 
 impl GroupOffsets {
     /// Rejects offsets that were limited to the records of a topic that has since been replaced.
-    fn check_topic(&self, shard: &Shard) -> Result<(), Refusal> {
+    fn check_topic(&self, shard: &Shard) -> Result<(), Rejection> {
         let cluster = shard.metadata().cluster();
         match cluster.topic_named(&self.topic).and_then(|it| it.mirror()) {
             Some(state) if state.since.0 == self.since_ms => Ok(()),
@@ -111,7 +111,7 @@ pub(super) async fn copy(
     topics: &[MirrorTopic],
     is_selected: &dyn Fn(&str) -> bool,
     problems: &mut Vec<String>,
-) -> Result<Vec<GroupCopy>, Refusal> {
+) -> Result<Vec<GroupCopy>, Rejection> {
     let topics = Vec::from_iter(topics.iter().filter(|it| !it.state.stage.is_sealed()));
     let names = topics.iter().map(|it| it.topic.name.to_string());
     let metadata = client.metadata(shard, Some(names.collect())).await?;
@@ -160,7 +160,7 @@ impl<'a> SourceGroup<'a> {
         client: &mut SourceClient,
         coordinator: &Address,
         topics: &BTreeMap<&str, &'a MirrorTopic>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let group_id = self.report.group.clone();
         if self.is_share_group {
             let group = DescribeShareGroupOffsetsRequestGroup {
@@ -283,20 +283,20 @@ fn log_of(topic: &MirrorTopic, index: u32) -> Option<LogId> {
     })
 }
 
-async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<Kept, Refusal> {
+async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<Kept, Rejection> {
     let coordinator = Groups::of(shard).coordinator_of(&offsets.group).await?;
     match peers::call(shard, Some(coordinator), PeerQuery::CopyOffsets(offsets)).await? {
-        PeerAnswer::Kept(count) => Ok(Kept { count, outdated: 0 }),
-        PeerAnswer::Outdated(kept) => Ok(kept),
+        PeerResponse::Kept(count) => Ok(Kept { count, outdated: 0 }),
+        PeerResponse::Outdated(kept) => Ok(kept),
         _ => Err(peers::unexpected()),
     }
 }
 
 /// Stores offsets at their coordinator, which is this broker.
-pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Refusal> {
+pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Rejection> {
     copy.check_topic(shard)?;
     let send = |request| Box::pin(Groups::of(shard).call(Client::default(), request));
-    let refusal = |code: ErrorCode| {
+    let rejection = |code: ErrorCode| {
         failure(format!(
             "this cluster rejects its offsets with {}",
             code.name()
@@ -331,7 +331,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
         Response::Failed(failure) => Some(failure.code),
         _ => Some(ErrorCode::UnknownServerError),
     };
-    code.map_or(Ok(()), |code| Err(refusal(code)))?;
+    code.map_or(Ok(()), |code| Err(rejection(code)))?;
     let wanted = BTreeMap::from_iter(
         copy.offsets
             .iter()
@@ -345,7 +345,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
         require_stable: false,
     };
     let Response::Offsets(stored) = send(Request::FetchOffsets(fetch)).await else {
-        return Err(refusal(ErrorCode::CoordinatorNotAvailable));
+        return Err(rejection(ErrorCode::CoordinatorNotAvailable));
     };
     let mut kept = Kept::default();
     for it in &stored {
@@ -358,7 +358,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
 }
 
 /// Raises the start offsets of a share group.
-async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Refusal> {
+async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Rejection> {
     let (caller, topic) = (as_broker(shard), &copy.topic);
     let partitions = Vec::from_iter(copy.offsets.iter().map(|(index, ..)| *index));
     let known = share_groups::offsets(

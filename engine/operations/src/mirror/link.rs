@@ -13,10 +13,10 @@ use millrace_config::config::Unlimited;
 use millrace_kafka::PartitionData;
 use millrace_mirror::{FetchPosition, FetchSession, SourcePartition};
 use millrace_model::{ErrorCode, Offset, ShardId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{now, sleep};
 use millrace_shard::clock;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::shard::Shard;
 
 use super::client::{EARLIEST, LATEST, connect, offsets_of, offsets_request};
@@ -43,16 +43,16 @@ pub(super) const NAMED_FETCH_VERSION: i16 = 12;
 pub(super) struct Link {
     session: RefCell<FetchSession>,
     waiting: RefCell<BTreeMap<SourcePartition, Rc<Mailbox>>>,
-    changed: Notice,
+    changed: Notify,
     /// When the last request that has a response was sent.
     pub(super) confirmed_at: Cell<Timestamp>,
-    failure: RefCell<Option<Refusal>>,
+    failure: RefCell<Option<Rejection>>,
 }
 
 #[derive(Default)]
 struct Mailbox {
     delivery: Cell<Option<Delivery>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 /// A partition's part of a response.
@@ -100,7 +100,7 @@ impl Subscription {
     }
 
     /// Waits for a response. With `OFFSET_OUT_OF_RANGE`, it has the source's offsets if they are known.
-    pub(super) async fn fetch(&mut self, offset: Offset) -> Result<PartitionData, Refusal> {
+    pub(super) async fn fetch(&mut self, offset: Offset) -> Result<PartitionData, Rejection> {
         let (link, partition, wanted_at) = (&self.link, &self.partition, clock::timestamp());
         self.position.offset = offset;
         let is_new = self.sent_at.is_none();
@@ -165,7 +165,7 @@ impl Link {
         shard: &Rc<Shard>,
         source: &str,
         address: &Address,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut connection = Box::pin(connect(shard, source, address)).await?;
         while Rc::strong_count(self) > 1 {
             let changed = self.changed.notified();
@@ -178,7 +178,7 @@ impl Link {
         Ok(())
     }
 
-    async fn fetch(&self, shard: &Rc<Shard>, connection: &mut Connection) -> Result<(), Refusal> {
+    async fn fetch(&self, shard: &Rc<Shard>, connection: &mut Connection) -> Result<(), Rejection> {
         let rate = match shard.config().mirror_rate {
             Unlimited::Limit(rate) => Some(rate.0.max(1)),
             Unlimited::Unlimited => None,
@@ -243,7 +243,7 @@ impl Link {
 type Fetched = (SourcePartition, PartitionData, Rc<Mailbox>);
 
 /// Looks up the offsets that a response with `OFFSET_OUT_OF_RANGE` lacks.
-async fn add_bounds(connection: &mut Connection, results: &mut [Fetched]) -> Result<(), Refusal> {
+async fn add_bounds(connection: &mut Connection, results: &mut [Fetched]) -> Result<(), Rejection> {
     let is_outside = |it: &PartitionData| it.error_code == ErrorCode::OffsetOutOfRange as i16;
     let outside = results.iter().filter(|(_, data, _)| is_outside(data));
     let mut outside = Vec::from_iter(outside.map(|(partition, ..)| partition.clone()));
@@ -261,7 +261,7 @@ async fn add_bounds(connection: &mut Connection, results: &mut [Fetched]) -> Res
 }
 
 /// Counts bytes against the broker's rate, and returns how long to wait before the next fetch.
-async fn charge(shard: &Rc<Shard>, bytes: usize, rate: u64) -> Result<Duration, Refusal> {
+async fn charge(shard: &Rc<Shard>, bytes: usize, rate: u64) -> Result<Duration, Rejection> {
     /// The unused time that a copy may make up for, such as that of its requests.
     const CREDIT: Duration = Duration::from_millis(500);
     let cost = Duration::from_secs_f64(bytes as f64 / rate as f64).min(MAX_THROTTLE);

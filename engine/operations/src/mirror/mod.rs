@@ -34,9 +34,9 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Instant;
 
-use millrace_latency::words::age;
+use millrace_latency::display::age;
 use millrace_model::{ErrorCode, LogId, MirrorState, PartitionId, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, MIRRORS};
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::metrics::Gauge;
@@ -46,7 +46,7 @@ use millrace_wire::InterBrokerRequest;
 
 use crate::inter_broker;
 use copy::PartitionCopy;
-pub use requests::answer;
+pub use requests::handle_request;
 use source::Source;
 use supervisor::Supervisor;
 
@@ -85,7 +85,7 @@ pub fn start(shard: &Rc<Shard>) {
 pub(crate) async fn handle_peer_query(
     shard: &Rc<Shard>,
     request: InterBrokerRequest,
-) -> Result<String, Refusal> {
+) -> Result<String, Rejection> {
     shard.check_joined()?;
     inter_broker::handle::<peers::PeerQuery>(shard, request).await
 }
@@ -204,7 +204,7 @@ fn state_of(shard: &Shard, topic: TopicId) -> Option<MirrorState> {
 }
 
 /// Describes this broker's lag and the problems of its supervisor, without naming a topic.
-pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Refusal> {
+pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Rejection> {
     let (mut lag, mut messages) = (Lag::default(), Vec::new());
     let mut lost = 0_u64;
     if shard.metadata().cluster().mirrors().next().is_none() {
@@ -240,6 +240,6 @@ pub(crate) async fn health(shard: &Rc<Shard>) -> Result<Vec<String>, Refusal> {
 }
 
 /// Builds the error of a request that the mirror's state or its source does not allow.
-fn failure(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, message)
+fn failure(message: impl Into<String>) -> Rejection {
+    Rejection::new(ErrorCode::PolicyViolation, message)
 }

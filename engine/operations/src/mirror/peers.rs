@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_console::mirror::Verification;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::partition::end_unknown;
@@ -48,7 +48,7 @@ pub(super) enum PeerQuery {
 }
 
 impl TypedRequest for PeerQuery {
-    type Response = PeerAnswer;
+    type Response = PeerResponse;
 
     const API: InterBrokerApi = InterBrokerApi::Mirror;
     /// The code of [`failure`], which clients do not retry.
@@ -58,14 +58,14 @@ impl TypedRequest for PeerQuery {
         TIMEOUT
     }
 
-    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerAnswer, Refusal>> {
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerResponse, Rejection>> {
         Box::pin(serve(shard, self))
     }
 }
 
 /// The response to a [`PeerQuery`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum PeerAnswer {
+pub(super) enum PeerResponse {
     Positions(Vec<Result<Position, String>>),
     Verification(Verification),
     /// The number of offsets that were not replaced.
@@ -98,12 +98,12 @@ pub(super) struct Position {
 /// The position of each partition, or why it is unknown.
 pub(super) type Positions = BTreeMap<LogId, Result<Position, String>>;
 
-pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerAnswer, Refusal> {
+pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerResponse, Rejection> {
     Ok(match query {
         PeerQuery::Positions(logs) => {
             let logs = logs.into_iter().map(|it| (it.into(), ())).collect();
             let results = call_owners(shard, logs, |shard, log, ()| position(shard, log)).await;
-            PeerAnswer::Positions(
+            PeerResponse::Positions(
                 results
                     .into_iter()
                     .map(|it| it.map_err(|it| it.message))
@@ -113,23 +113,23 @@ pub(super) async fn serve(shard: &Rc<Shard>, query: PeerQuery) -> Result<PeerAns
         PeerQuery::Verify(partition, from) => {
             let log = partition.into();
             let compare = move |shard| Box::pin(verify::compare_part(shard, log, Offset(from)));
-            PeerAnswer::Verification(call_owner(shard, log, compare).await?)
+            PeerResponse::Verification(call_owner(shard, log, compare).await?)
         }
         PeerQuery::CopyOffsets(offsets) if offsets.counts_outdated => {
-            PeerAnswer::Outdated(groups::store(shard, offsets).await?)
+            PeerResponse::Outdated(groups::store(shard, offsets).await?)
         }
         PeerQuery::CopyOffsets(offsets) => {
-            PeerAnswer::Kept(groups::store(shard, offsets).await?.count)
+            PeerResponse::Kept(groups::store(shard, offsets).await?.count)
         }
         PeerQuery::CopyGroups(request) => {
             let copy = move |shard| -> ServiceFuture<'static, _> {
                 Box::pin(Supervisor::copy_groups(shard, request))
             };
-            PeerAnswer::Groups(shard.on(ShardId(0), copy).await??)
+            PeerResponse::Groups(shard.on(ShardId(0), copy).await??)
         }
         PeerQuery::Supervision(name) => {
             let read = async move |it: Rc<Shard>| it.service::<Mirrors>().supervisor.report(&name);
-            PeerAnswer::Supervision(shard.on(ShardId(0), read).await?)
+            PeerResponse::Supervision(shard.on(ShardId(0), read).await?)
         }
     })
 }
@@ -138,8 +138,8 @@ pub(super) async fn call(
     shard: &Rc<Shard>,
     broker: Option<BrokerId>,
     query: PeerQuery,
-) -> Result<PeerAnswer, Refusal> {
-    let no_leader = || Refusal::new(ErrorCode::LeaderNotAvailable, "the partition has no leader");
+) -> Result<PeerResponse, Rejection> {
+    let no_leader = || Rejection::new(ErrorCode::LeaderNotAvailable, "the partition has no leader");
     inter_broker::call(shard, broker.ok_or_else(no_leader)?, query).await
 }
 
@@ -147,7 +147,7 @@ pub(super) fn as_broker(shard: &Shard) -> Caller<'_> {
     Caller::of_broker(shard.broker(), shard.audit())
 }
 
-pub(super) fn unexpected() -> Refusal {
+pub(super) fn unexpected() -> Rejection {
     failure("another broker has sent an unexpected response")
 }
 
@@ -165,7 +165,7 @@ pub(super) async fn positions(shard: &Rc<Shard>, logs: Vec<LogId>) -> Positions 
             Err(failure("the partition's leader does not respond"))
         };
         let results = match or(call(shard, leader, query), late).await {
-            Ok(PeerAnswer::Positions(results)) if results.len() == logs.len() => results,
+            Ok(PeerResponse::Positions(results)) if results.len() == logs.len() => results,
             other => vec![Err(other.err().unwrap_or_else(unexpected).message); logs.len()],
         };
         logs.into_iter().zip(results)
@@ -178,7 +178,7 @@ pub(super) async fn positions(shard: &Rc<Shard>, logs: Vec<LogId>) -> Positions 
         .collect()
 }
 
-async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Refusal> {
+async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
     let partition = shard.partition(log).await?;
     partition.check_leads()?;
     let committed = partition.visible_end().ok_or_else(end_unknown)?;

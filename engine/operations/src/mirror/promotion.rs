@@ -4,9 +4,9 @@
 use std::rc::Rc;
 
 use millrace_console::mirror::Promotion;
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_model::MirrorStage;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::client::SourceClient;
@@ -26,7 +26,7 @@ pub(super) async fn step(
     name: &str,
     scope: Option<&str>,
     seal_at: Option<u64>,
-) -> Result<Promotion, Refusal> {
+) -> Result<Promotion, Rejection> {
     let mut definition = Definition::of(shard, name)?;
     let only = scope.map(pattern).transpose()?;
     let unsealed = || {
@@ -67,7 +67,7 @@ pub(super) async fn step(
                 copy_groups(shard, name, scope, &mut promotion).await?;
             }
             check_complete(shard, &mut client, &topics, &mut promotion).await?;
-            Ok::<_, Refusal>((seal_at == Some(promotion.source_ends)).then_some(topics))
+            Ok::<_, Rejection>((seal_at == Some(promotion.source_ends)).then_some(topics))
         };
         let topics = match drained.await {
             Ok(Some(topics)) => topics,
@@ -98,13 +98,13 @@ async fn check_complete(
     client: &mut SourceClient,
     topics: &[MirrorTopic],
     promotion: &mut Promotion,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let positions = positions_of(shard, topics).await;
     let source = SourceEnds::of(shard, client, topics).await?;
     promotion.source_ends = 0;
     for it in topics {
         let name = &it.topic.name;
-        let of_topic = |error: Refusal| failure(format!("topic `{name}`: {}", error.message));
+        let of_topic = |error: Rejection| failure(format!("topic `{name}`: {}", error.message));
         let at_source = source
             .metadata
             .topic(name, it.state.source_id)
@@ -115,7 +115,7 @@ async fn check_complete(
             )));
         }
         for (log, _) in it.topic.logs() {
-            let why = match (&positions[&log], source.end(it, log)) {
+            let reason = match (&positions[&log], source.end(it, log)) {
                 (Err(problem), _) => problem.clone(),
                 (Ok(position), _) if position.problem.is_some() => {
                     position.problem.clone().unwrap_or_default()
@@ -133,7 +133,7 @@ async fn check_complete(
                     continue;
                 }
             };
-            return Err(failure(format!("{name}-{}: {why}", log.partition)));
+            return Err(failure(format!("{name}-{}: {reason}", log.partition)));
         }
     }
     Ok(())
@@ -144,7 +144,7 @@ async fn copy_groups(
     mirror: &str,
     scope: Option<&str>,
     promotion: &mut Promotion,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let request = GroupsRequest {
         mirror: mirror.to_owned(),
         topics: scope.map(str::to_owned),
@@ -158,7 +158,7 @@ async fn copy_groups(
         problems.extend(
             copy.failure
                 .or(pending)
-                .map(|why| format!("group `{name}`: {why}")),
+                .map(|reason| format!("group `{name}`: {reason}")),
         );
         if copy.outdated > 0 && promotion.outdated_groups.len() < MAX_GROUPS {
             promotion.outdated_groups.push(copy.group.clone());

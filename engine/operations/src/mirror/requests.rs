@@ -12,7 +12,7 @@ use millrace_mirror::Pattern;
 use millrace_model::{
     ErrorCode, LogId, MIRRORED_SETTINGS, MirrorStage, PartitionId, TopicSettings,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{MIRRORS, MirrorChange, Operation};
 use millrace_runtime::now;
 use millrace_security::rules::Resource;
@@ -23,7 +23,7 @@ use super::client::{self, EARLIEST, LATEST, SourceClient, SourceMetadata};
 use super::definition::{
     Definition, MirrorTopic, pattern, propose, set_halted, set_stage, topics_of,
 };
-use super::peers::{self, PeerAnswer, PeerQuery};
+use super::peers::{self, PeerQuery, PeerResponse};
 use super::supervisor::GroupsRequest;
 use super::topics::Survey;
 use super::{failure, groups, promotion, status};
@@ -39,15 +39,15 @@ const MAX_LISTED: usize = 2_000;
 /// Handles a request in JSON. It requires ALTER on the cluster, because a mirror creates topics,
 /// offsets and ACLs.
 #[boxed]
-pub async fn answer(
+pub async fn handle_request(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: &str,
-) -> Result<String, Refusal> {
+) -> Result<String, Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.check_joined()?;
     let invalid = |error| {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::InvalidRequest,
             format!("invalid request: {error}"),
         )
@@ -76,7 +76,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    async fn run(&self, action: MirrorAction) -> Result<String, Refusal> {
+    async fn run(&self, action: MirrorAction) -> Result<String, Rejection> {
         let Self {
             shard, name, only, ..
         } = *self;
@@ -86,7 +86,7 @@ impl Call<'_> {
         let topics = topics_of(shard, name, only);
         if let Some(scope) = self.scope.filter(|_| topics.is_empty()) {
             let message = format!("no topic of mirror `{name}` matches `{scope}`");
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         match action {
             MirrorAction::List => json(Vec::from_iter(shard.metadata().cluster().mirrors())),
@@ -132,8 +132,8 @@ impl Call<'_> {
                 if applies {
                     let acl_error = plan.acl_error.clone();
                     Box::pin(plan.apply(shard, self.caller, (owner, self.caller.address))).await?;
-                    if let Some(why) = acl_error {
-                        return Err(failure(format!("no ACL was copied: {why}")));
+                    if let Some(reason) = acl_error {
+                        return Err(failure(format!("no ACL was copied: {reason}")));
                     }
                 }
                 json(report)
@@ -154,7 +154,7 @@ impl Call<'_> {
                 };
                 let leader = shard.metadata().partition(log)?.leader;
                 match peers::call(shard, leader, PeerQuery::Verify(log.into(), from)).await? {
-                    PeerAnswer::Verification(result) => json(result),
+                    PeerResponse::Verification(result) => json(result),
                     _ => Err(peers::unexpected()),
                 }
             }
@@ -178,7 +178,7 @@ impl Call<'_> {
         stage: MirrorStage,
         halts: Option<bool>,
         message: &'static str,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, Rejection> {
         if let Some(halts) = halts.filter(|_| self.only.is_none()) {
             set_halted(self.shard, self.name, halts).await?;
         }
@@ -194,7 +194,7 @@ impl Call<'_> {
         adds: bool,
         adopts: bool,
         dry_run: bool,
-    ) -> Result<MirrorPlan, Refusal> {
+    ) -> Result<MirrorPlan, Rejection> {
         let Self { shard, name, .. } = *self;
         let unused = client::settings(shard, name).await?.unused;
         let mut definition = self.merge(selection, adds)?;
@@ -258,13 +258,13 @@ impl Call<'_> {
     }
 
     /// Returns the definition after a request that creates the mirror or `adds` to it.
-    fn merge(&self, selection: Selection, adds: bool) -> Result<Definition, Refusal> {
+    fn merge(&self, selection: Selection, adds: bool) -> Result<Definition, Rejection> {
         let mut definition = match (Definition::of(self.shard, self.name), adds) {
             (known, true) => known?,
             (Ok(known), false) if known.selection != selection => {
                 let name = self.name;
                 let message = format!("mirror `{name}` exists; `millctl mirror add` extends it");
-                return Err(Refusal::new(ErrorCode::DuplicateResource, message));
+                return Err(Rejection::new(ErrorCode::DuplicateResource, message));
             }
             (known, false) => known.unwrap_or_else(|_| Definition::new(self.shard, self.name)),
         };
@@ -306,7 +306,7 @@ impl Call<'_> {
     }
 
     /// Deletes the topics, but only if the source can replace all of them.
-    async fn resync(&self) -> Result<(), Refusal> {
+    async fn resync(&self) -> Result<(), Rejection> {
         let Self { shard, name, .. } = *self;
         let definition = Definition::of(shard, name)?;
         if definition.is_halted {
@@ -335,7 +335,7 @@ impl Call<'_> {
                 }
                 let (index, count) = (log.partition.0, metadata.topics[&**topic].partitions.len());
                 let key = (topic.clone(), index.cast_signed());
-                let why = match starts.get(&key).zip(ends.get(&key)) {
+                let reason = match starts.get(&key).zip(ends.get(&key)) {
                     Some((start, end)) if start < end => continue,
                     None if (index as usize) < count => "cannot serve it now",
                     _ => {
@@ -343,7 +343,7 @@ impl Call<'_> {
                     }
                 };
                 return Err(failure(format!(
-                    "nothing was deleted, because {topic}-{index} may have the only copy of its records: the source {why}"
+                    "nothing was deleted, because {topic}-{index} may have the only copy of its records: the source {reason}"
                 )));
             }
         }
@@ -371,7 +371,7 @@ impl Call<'_> {
         }
     }
 
-    async fn sync_groups(&self, names: &[String]) -> Result<Vec<GroupCopy>, Refusal> {
+    async fn sync_groups(&self, names: &[String]) -> Result<Vec<GroupCopy>, Rejection> {
         let request = GroupsRequest {
             mirror: self.name.to_owned(),
             topics: self.scope.map(str::to_owned),
@@ -399,8 +399,8 @@ impl Call<'_> {
     }
 }
 
-fn check_selection(shard: &Shard, selection: &Selection) -> Result<(), Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
+fn check_selection(shard: &Shard, selection: &Selection) -> Result<(), Rejection> {
+    let invalid = |message: String| Rejection::new(ErrorCode::InvalidConfig, message);
     let names = selection.settings.iter().map(|(name, _)| name);
     let is_fixed =
         |it: &&String| MIRRORED_SETTINGS.contains(&it.as_str()) || it.starts_with("delivery.");
@@ -491,6 +491,6 @@ async fn measure(
     }
 }
 
-fn json(response: impl serde::Serialize) -> Result<String, Refusal> {
+fn json(response: impl serde::Serialize) -> Result<String, Rejection> {
     Ok(serde_json::to_string(&response).expect("the responses have no maps"))
 }

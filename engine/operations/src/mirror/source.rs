@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use millrace_mirror::{FetchPosition, SourcePartition};
 use millrace_model::{Offset, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::notice::Signal;
 use millrace_shard::shard::Shard;
@@ -37,7 +37,7 @@ pub(super) struct Source {
 #[derive(Default)]
 struct Lookup {
     topics: RefCell<BTreeSet<String>>,
-    result: OnceCell<Result<SourceMetadata, Refusal>>,
+    result: OnceCell<Result<SourceMetadata, Rejection>>,
     finished: Signal<()>,
 }
 
@@ -58,7 +58,7 @@ impl Source {
         shard: &Rc<Shard>,
         partition: SourcePartition,
         expected: TopicId,
-    ) -> Result<Subscription, Refusal> {
+    ) -> Result<Subscription, Rejection> {
         let lookup = Rc::clone(self.next_lookup.borrow_mut().get_or_insert_default());
         lookup.topics.borrow_mut().insert(partition.0.to_string());
         if let Some(client) = self.client.take() {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_console::mirror::{MirrorStatus, TopicStatus};
 use millrace_model::{LogId, MirrorStage, PartitionId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
 use super::client::{LATEST, Offsets, SourceClient, SourceMetadata};
 use super::definition::{Definition, MirrorTopic};
-use super::peers::{self, PeerAnswer, PeerQuery, Positions, positions_of};
+use super::peers::{self, PeerQuery, PeerResponse, Positions, positions_of};
 use super::{failure, supervisor};
 
 /// Maximum topics per page, which then fits in a native message.
@@ -34,7 +34,7 @@ impl SourceEnds {
         shard: &Shard,
         client: &mut SourceClient,
         topics: &[MirrorTopic],
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let names = topics.iter().map(|it| it.topic.name.to_string());
         let mut metadata = client.metadata(shard, Some(names.collect())).await?;
         let mut ends = client.offsets(shard, &metadata, LATEST).await;
@@ -55,7 +55,7 @@ impl SourceEnds {
         shard: &Shard,
         client: &mut SourceClient,
         topics: &[MirrorTopic],
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let late = async {
             sleep(SOURCE_TIMEOUT).await;
             Err(failure("the source does not respond"))
@@ -143,7 +143,7 @@ pub(super) async fn page(
     name: &str,
     mut topics: Vec<MirrorTopic>,
     after: Option<String>,
-) -> Result<MirrorStatus, Refusal> {
+) -> Result<MirrorStatus, Rejection> {
     let definition = Definition::of(shard, name)?;
     topics.retain(|it| after.as_deref() < Some(&it.topic.name));
     let mut status = MirrorStatus {
@@ -166,7 +166,7 @@ pub(super) async fn page(
         .collect();
     let query = PeerQuery::Supervision(name.to_owned());
     match peers::call(shard, supervisor::responsible(shard), query).await {
-        Ok(PeerAnswer::Supervision(report)) => {
+        Ok(PeerResponse::Supervision(report)) => {
             status.groups_age_ms = report.groups_age_ms;
             for problem in report.problems {
                 if !status.problems.contains(&problem) {

@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_console::mirror::GroupCopy;
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_model::{BrokerId, ErrorCode, MirrorStage, ShardId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::client::SourceClient;
 use super::copy::age_ms;
 use super::definition::{Definition, pattern, set_stage, topics_of};
-use super::peers::{self, PeerAnswer, PeerQuery, positions_of};
+use super::peers::{self, PeerQuery, PeerResponse, positions_of};
 use super::topics::Survey;
 use super::{Mirrors, access, groups, status};
 
@@ -46,7 +46,7 @@ struct Supervised {
     group_turn: MemoryBudget,
     ended: Signal<()>,
     /// Notified when the metadata changes.
-    changed: Notice,
+    changed: Notify,
     topic_problems: RefCell<Vec<String>>,
     group_problems: RefCell<Vec<String>>,
     groups_copied_at: Cell<Option<Timestamp>>,
@@ -73,9 +73,9 @@ pub(super) struct GroupsRequest {
 pub(super) type GroupsResult = (Vec<GroupCopy>, Vec<String>);
 
 impl GroupsRequest {
-    pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupsResult, Refusal> {
+    pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupsResult, Rejection> {
         match peers::call(shard, responsible(shard), PeerQuery::CopyGroups(self)).await? {
-            PeerAnswer::Groups(result) => Ok(result),
+            PeerResponse::Groups(result) => Ok(result),
             _ => Err(peers::unexpected()),
         }
     }
@@ -108,7 +108,7 @@ impl Supervisor {
                 let mirror = Rc::new(Supervised {
                     group_turn: MemoryBudget::new(1, usize::MAX),
                     ended: Signal::default(),
-                    changed: Notice::default(),
+                    changed: Notify::default(),
                     topic_problems: RefCell::default(),
                     group_problems: RefCell::default(),
                     groups_copied_at: Cell::default(),
@@ -133,7 +133,7 @@ impl Supervisor {
     pub(super) async fn copy_groups(
         shard: Rc<Shard>,
         request: GroupsRequest,
-    ) -> Result<GroupsResult, Refusal> {
+    ) -> Result<GroupsResult, Rejection> {
         let GroupsRequest {
             mirror: name,
             topics,
@@ -147,7 +147,7 @@ impl Supervisor {
             .get(&name)
             .cloned();
         let moved = || {
-            Refusal::new(
+            Rejection::new(
                 ErrorCode::NotCoordinator,
                 "the mirror's supervisor is changing",
             )
@@ -249,7 +249,10 @@ impl Supervised {
     }
 }
 
-async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec<String>, Refusal> {
+async fn copy_topics(
+    shard: &Rc<Shard>,
+    client: &mut SourceClient,
+) -> Result<Vec<String>, Rejection> {
     let definition = Definition::of(shard, &client.name)?;
     let mut topics = topics_of(shard, &client.name, None);
     let is_needed = !definition.is_halted || topics.iter().any(|it| it.state.stage.copies());
@@ -280,7 +283,7 @@ async fn copy_topics(shard: &Rc<Shard>, client: &mut SourceClient) -> Result<Vec
 async fn copy_groups(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
-) -> Result<(bool, Vec<String>), Refusal> {
+) -> Result<(bool, Vec<String>), Rejection> {
     let selected = Definition::of(shard, &client.name)?.selection.groups;
     let topics = topics_of(shard, &client.name, None);
     if selected.is_empty() || !topics.iter().any(|it| it.state.stage.copies()) {
@@ -299,7 +302,7 @@ async fn copy_groups(
     problems.extend(copies.into_iter().filter_map(|it| {
         let name = visible(&it.group, 300);
         match (it.failure, it.outdated) {
-            (Some(why), _) => Some(format!("group `{name}` is not copied: {why}")),
+            (Some(reason), _) => Some(format!("group `{name}` is not copied: {reason}")),
             (None, 0) => None,
             (None, _) => Some(format!(
                 "group `{name}` is in use in this cluster, and some of its offsets are behind the source's"
@@ -310,7 +313,7 @@ async fn copy_groups(
 }
 
 /// Replaces the problems of a task, and logs the first if it is new.
-fn publish(mirror: &str, known: &RefCell<Vec<String>>, result: Result<Vec<String>, Refusal>) {
+fn publish(mirror: &str, known: &RefCell<Vec<String>>, result: Result<Vec<String>, Rejection>) {
     let mut problems = result.unwrap_or_else(|error| vec![error.message]);
     problems.truncate(MAX_PROBLEMS);
     if let Some(problem) = problems.iter().find(|it| !known.borrow().contains(it)) {

@@ -9,10 +9,10 @@ use millrace_kafka::{
     DescribeConfigsRequest, DescribeConfigsResource, MetadataResponseTopic,
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_mirror::{Pattern, SourceSettings, exclusion};
 use millrace_model::{LeaderEpoch, MIRROR_STATE, MirrorStage, MirrorState, TopicId, TopicSettings};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     ClusterRequest, ClusterTopic, Command, ConfigChange, MirrorChange, Operation,
 };
@@ -59,7 +59,7 @@ impl Survey {
         definition: &Definition,
         only: Option<&Pattern>,
         adopts: bool,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let mut survey = Self::new(client.metadata(shard, None).await?);
         let is_wanted = |name: &str| only.is_none_or(|it| it.matches(name));
         survey.metadata.topics.retain(|name, _| is_wanted(name));
@@ -72,7 +72,7 @@ impl Survey {
                     Ok(()) if adopts => survey.adopted.push(local.id),
                     result => {
                         let describe =
-                            |it: Refusal| format!("topic `{name}` is not copied: {}", it.message);
+                            |it: Rejection| format!("topic `{name}` is not copied: {}", it.message);
                         survey.problems.extend(result.err().map(describe));
                         survey.settings.remove(name);
                     }
@@ -93,7 +93,7 @@ impl Survey {
         client: &mut SourceClient,
         definition: &Definition,
         metadata: SourceMetadata,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut survey = Self::new(metadata);
         survey.read_all_settings(shard, client).await?;
         survey.first_problem()?;
@@ -121,7 +121,7 @@ impl Survey {
     }
 
     /// Fails if a topic should be copied and is not.
-    pub(super) fn first_problem(&self) -> Result<(), Refusal> {
+    pub(super) fn first_problem(&self) -> Result<(), Rejection> {
         self.problems.first().map_or(Ok(()), |it| Err(failure(it)))
     }
 
@@ -199,7 +199,7 @@ impl Survey {
         mirror: &str,
         definition: &Definition,
         adopts: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let included = pattern(&definition.selection.topics)?;
         let excluded = pattern(&definition.selection.exclude)?;
         let cluster = shard.metadata().cluster();
@@ -215,21 +215,21 @@ impl Survey {
             if definition.is_halted || !included.matches(name) || excluded.matches(name) {
                 return false;
             }
-            let describe = |why: &str| format!("topic `{}` is not copied: {why}", visible(name, 300));
-            if let Some(why) = exclusion(name, source.is_internal) {
-                self.notes.push(describe(why));
+            let describe = |reason: &str| format!("topic `{}` is not copied: {reason}", visible(name, 300));
+            if let Some(reason) = exclusion(name, source.is_internal) {
+                self.notes.push(describe(reason));
                 return false;
             }
-            let obstacle = match local {
+            let blocker = match local {
                 Some(local) if adopts && !local.is_read_only() => Ok(()),
                 Some(_) => Err(failure(
                     "this cluster has a topic of that name; delete it or exclude it, or use --existing if the source's topic was copied from it",
                 )),
                 None => cluster.check_new_name(name),
             };
-            let obstacle = obstacle.and(check(source.error_code, "Metadata", None)).err();
-            self.problems.extend(obstacle.iter().map(|it| describe(&it.message)));
-            obstacle.is_none()
+            let blocker = blocker.and(check(source.error_code, "Metadata", None)).err();
+            self.problems.extend(blocker.iter().map(|it| describe(&it.message)));
+            blocker.is_none()
         });
         Ok(())
     }
@@ -238,7 +238,7 @@ impl Survey {
         &mut self,
         shard: &Shard,
         client: &mut SourceClient,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let names = Vec::from_iter(self.metadata.topics.keys().cloned());
         for names in names.chunks(TOPICS_PER_REQUEST) {
             self.read_settings(shard, client, names).await?;
@@ -251,7 +251,7 @@ impl Survey {
         shard: &Shard,
         client: &mut SourceClient,
         names: &[String],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let resource = |name: &String| DescribeConfigsResource {
             resource_type: TOPIC,
             resource_name: name.clone(),
@@ -275,9 +275,9 @@ impl Survey {
                     }));
                     self.settings.insert(result.resource_name, copied);
                 }
-                Err(why) => self
+                Err(reason) => self
                     .problems
-                    .push(format!("topic `{name}` is not copied: {why}")),
+                    .push(format!("topic `{name}` is not copied: {reason}")),
             }
         }
         Ok(())
@@ -294,7 +294,7 @@ struct TopicCopy<'a> {
 
 impl TopicCopy<'_> {
     /// Returns the settings of a new local topic.
-    fn overrides(&self, definition: &Definition) -> Result<Vec<(String, String)>, Refusal> {
+    fn overrides(&self, definition: &Definition) -> Result<Vec<(String, String)>, Rejection> {
         let (shard, local) = (self.shard, &definition.selection.settings);
         let mut overrides = [self.settings, local].concat();
         let settings = TopicSettings::resolve(&shard.metadata().defaults(), &overrides);
@@ -304,7 +304,7 @@ impl TopicCopy<'_> {
         Ok(overrides)
     }
 
-    async fn create(&self, mirror: &str, definition: &Definition) -> Result<(), Refusal> {
+    async fn create(&self, mirror: &str, definition: &Definition) -> Result<(), Rejection> {
         let (shard, mut overrides) = (self.shard, self.overrides(definition)?);
         overrides.push((
             MIRROR_STATE.to_owned(),
@@ -331,7 +331,7 @@ impl TopicCopy<'_> {
         Ok(())
     }
 
-    async fn update(&self, local: &ClusterTopic) -> Result<(), Refusal> {
+    async fn update(&self, local: &ClusterTopic) -> Result<(), Rejection> {
         let (topic, present) = (local.id, local.partitions.len() as u32);
         let differs = |(name, value): &&(String, String)| {
             !local
@@ -365,7 +365,7 @@ impl TopicCopy<'_> {
     }
 
     /// Makes a local topic the mirror of the topic that was copied from it and promoted.
-    async fn adopt(&self, mirror: &str, local: &ClusterTopic) -> Result<(), Refusal> {
+    async fn adopt(&self, mirror: &str, local: &ClusterTopic) -> Result<(), Rejection> {
         let highest_epoch = local.logs().map(|(_, it)| it.leader_epoch).max();
         let (topic, state) = (
             local.id,
@@ -408,7 +408,7 @@ async fn check_origin(
     metadata: &SourceMetadata,
     source: &MetadataResponseTopic,
     local: &ClusterTopic,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: TOPIC,

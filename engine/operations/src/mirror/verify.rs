@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_console::mirror::Verification;
 use millrace_mirror::{FetchPosition, FetchSession, compare, split};
 use millrace_model::{BatchHeader, LogId, Offset, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_shard::partition::{Access, Partition};
 use millrace_shard::shard::Shard;
@@ -31,7 +31,7 @@ pub(super) async fn compare_part(
     shard: Rc<Shard>,
     log: LogId,
     from: Offset,
-) -> Result<Verification, Refusal> {
+) -> Result<Verification, Rejection> {
     let (partition, started_at) = (shard.partition(log).await?, now());
     let settings = partition.log().settings();
     let state = settings.mirror.as_ref();
@@ -108,7 +108,7 @@ pub(super) async fn compare_part(
 async fn local_batches(
     partition: &Partition,
     mut range: Range<Offset>,
-) -> Result<Vec<BatchHeader>, Refusal> {
+) -> Result<Vec<BatchHeader>, Rejection> {
     let mut batches = Vec::new();
     while !range.is_empty() {
         let read = partition.read(range.clone(), RESPONSE_BYTES as usize, Access::Sequential);

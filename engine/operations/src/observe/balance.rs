@@ -13,7 +13,7 @@ use super::{Page, PageError, TopicFilter, json};
 /// Maximum moves, and maximum pinned topics, in the document.
 const MAX_ENTRIES: usize = 1_000;
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     may_describe: TopicFilter<'_>,
 ) -> Result<Page, PageError> {
@@ -87,6 +87,6 @@ async fn describe(shard: &Shard, plan: &Plan, may_describe: TopicFilter<'_>) -> 
             .fold(0, u64::saturating_add),
         in_progress: cluster.moving(),
         pinned_topics,
-        notes: plan.obstacles.iter().map(ToString::to_string).collect(),
+        notes: plan.blockers.iter().map(ToString::to_string).collect(),
     }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_config::file_system;
 use millrace_controller::ControllerStatus;
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster};
 use millrace_shard::clock;
 use millrace_shard::metrics::{
@@ -13,7 +13,7 @@ use millrace_shard::metrics::{
     MemberLag, MetadataReport, ProcessReport, Report,
 };
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_wire::PartitionCounts;
 
 use super::{count_partition, health, held_back};
@@ -21,14 +21,14 @@ use crate::coordinator::groups;
 use crate::operations::storage_status;
 
 /// Approximate number of samples per shard.
-const LINES_A_SHARD: usize = 500;
+const LINES_PER_SHARD: usize = 500;
 
 /// Returns the broker's metrics as text.
 ///
 /// # Errors
 /// A shard has stopped.
 #[boxed]
-pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Refusal> {
+pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Rejection> {
     let of_one = async |shard: Rc<Shard>| shard.snapshot().await;
     let shards = shard.on_all(of_one).await.into_iter();
     let shards = shards.collect::<Result<Vec<_>, _>>()?;
@@ -36,7 +36,7 @@ pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Re
     let transactions = held_back::report(shard).await?;
     let broker = broker(shard).await;
     let topics: usize = shards.iter().map(|shard| shard.topics.len()).sum();
-    let lines = shards.len() * LINES_A_SHARD + 4 * topics + 2 * groups.progress.len();
+    let lines = shards.len() * LINES_PER_SHARD + 4 * topics + 2 * groups.progress.len();
     let render = move || {
         let report = Report {
             shards: &shards,
@@ -46,7 +46,7 @@ pub async fn metrics(shard: &Rc<Shard>, format: Exposition) -> Result<String, Re
         };
         report.render(format)
     };
-    Ok(beside(lines, render).await)
+    Ok(offload(lines, render).await)
 }
 
 async fn broker(shard: &Rc<Shard>) -> BrokerReport {
@@ -87,13 +87,13 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
 async fn cluster(shard: &Shard) -> ClusterReport {
     // The clone is cheap because it shares its contents with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
-    let (mut counts, mut led_here) = (PartitionCounts::default(), 0);
+    let (mut counts, mut led_locally) = (PartitionCounts::default(), 0);
     let mut pace = shard.pace();
     for topic in cluster.topics() {
-        let least = cluster.min_in_sync(topic);
+        let min = cluster.min_in_sync(topic);
         for (_, partition) in topic.logs() {
-            count_partition(partition, least, &mut counts);
-            led_here += u32::from(partition.leader == Some(shard.broker()));
+            count_partition(partition, min, &mut counts);
+            led_locally += u32::from(partition.leader == Some(shard.broker()));
             pace.step().await;
         }
     }
@@ -115,7 +115,7 @@ async fn cluster(shard: &Shard) -> ClusterReport {
         under_replicated: counts.under_replicated,
         under_min_in_sync: counts.under_min_in_sync,
         reassigning: counts.reassigning,
-        led_here,
+        led_locally,
         disk_fault: cluster.disk_fault(shard.broker()),
     }
 }

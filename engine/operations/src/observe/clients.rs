@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ClientsDocument, VERSION};
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::{HistReport, Page, PageError, Query, Report, json, text};
@@ -14,7 +14,7 @@ pub(super) const KEYS: &[&str] = &["format", "limit"];
 /// Default number of clients listed.
 const DEFAULT_LIMIT: usize = 100;
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
+pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut clients = gather(shard).await?;
@@ -35,7 +35,7 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
 
 /// Collects the recent client reports from all shards.
 #[boxed]
-pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Refusal> {
+pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Rejection> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| {
         let services = shard.services().iter();

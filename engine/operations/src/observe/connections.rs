@@ -5,14 +5,14 @@
 
 use millrace_runtime::collections::HashMap;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::services::Connected;
 use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_latency::{ConnectionEntry, ConnectionsDocument, VERSION};
 use millrace_model::ShardId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 
 use super::{Page, PageError, Query, json, shards, text};
@@ -28,7 +28,7 @@ const MAX_LIMIT: usize = 5000;
 /// Interval between the two samples.
 const WATCHED: Duration = Duration::from_secs(1);
 
-pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
+pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?.min(MAX_LIMIT);
     let requested = shards(shard, query.value("shard"))?;
@@ -46,13 +46,13 @@ pub(super) async fn answer(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page,
             false => text(document.to_string()),
         }
     };
-    Ok(beside(items, show).await)
+    Ok(offload(items, show).await)
 }
 
 pub(super) async fn gather(
     shard: &Rc<Shard>,
     requested: &[ShardId],
-) -> Result<Vec<Connected>, Refusal> {
+) -> Result<Vec<Connected>, Rejection> {
     let mut all = Vec::new();
     for owner in requested {
         let here = async |shard: Rc<Shard>| {

@@ -13,7 +13,7 @@ use futures_lite::future::or;
 use millrace_latency::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts, VERSION};
 use millrace_macros::boxed;
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 use millrace_shard::clock;
@@ -47,7 +47,7 @@ const DEFAULT_LIMIT: usize = 1000;
 
 /// Timeout for collecting partition problems, because probes commonly wait only a second. After it
 /// the list is omitted; detecting a stuck shard is the job of `/healthz`.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the reason the broker is not ready, if any.
 pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
@@ -87,7 +87,7 @@ pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument 
         false => NAMED,
     };
     let too_long = async {
-        sleep(ANSWER_TIMEOUT).await;
+        sleep(RESPONSE_TIMEOUT).await;
         Ok(Vec::new())
     };
     let found_problems = or(problems(shard), too_long).await;
@@ -107,13 +107,13 @@ pub async fn not_in_sync(shard: &Shard) -> Option<String> {
         for (_, partition) in topic.logs() {
             let is_held = partition.replicas.contains(&this) && !partition.adding.contains(&this);
             missing += u32::from(is_held && !partition.in_sync.contains(&this));
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
     }
     (missing > 0).then(|| format!("{missing} of this broker's replicas are not in sync yet"))
 }
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     query: &Query<'_>,
     may_describe: TopicFilter<'_>,
@@ -176,13 +176,13 @@ fn condition(shard: &Shard) -> ProblemsDocument {
         not_ready: not_ready(shard).map(str::to_owned),
         disk: shard.condition().disk.map(|fault| fault.name().to_owned()),
         is_cpu_throttled: shard.is_cpu_throttled(),
-        certificates: shard.certificates().refused(),
+        certificates: shard.certificates().rejected(),
         ..ProblemsDocument::default()
     }
 }
 
 /// Returns the part of `/troubles` that names no topic.
-pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument, Refusal> {
+pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument, Rejection> {
     let storage = storage_status::summary(shard).await?;
     let counts = async |shard: Rc<Shard>| {
         [Counter::ScrubFindings, Counter::LogRepairs].map(|it| shard.metrics().counter(it))
@@ -214,7 +214,7 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
 
 /// Collects the partitions of all shards that are damaged, offline or out of space.
 #[boxed]
-pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Refusal> {
+pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Rejection> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| local_problems(&shard);
     for of_one in shard.on_all(here).await {
@@ -235,7 +235,7 @@ impl SetAside {
     pub(crate) async fn collect(
         shard: &Rc<Shard>,
         may_describe: TopicFilter<'_>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let mut named = Vec::new();
         for of_one in shard
             .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
@@ -270,11 +270,11 @@ fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
         message: problem.what.to_string(),
     });
     let offline = shard.offline().into_iter();
-    let offline = offline.map(|(log, refusal, since)| Blocked {
+    let offline = offline.map(|(log, rejection, since)| Blocked {
         log,
         clients: BlockedClients::All,
         since,
-        message: refusal.message,
+        message: rejection.message,
     });
     let blocked = offline.chain(shard.blocked()).map(|it| ProblemEntry {
         topic: shard.metadata().name(it.log.topic).to_string(),

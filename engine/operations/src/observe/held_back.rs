@@ -4,10 +4,10 @@
 use std::rc::Rc;
 
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::metrics::{HeldBackPartition, TransactionsReport};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::{Page, PageError, Query, TopicFilter, json, text};
 
@@ -16,7 +16,7 @@ pub(super) const KEYS: &[&str] = &["format", "limit", "topic"];
 /// Default number of partitions listed, and the limit for the metrics.
 const DEFAULT_LIMIT: usize = 1000;
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     query: &Query<'_>,
     may_describe: TopicFilter<'_>,
@@ -43,7 +43,7 @@ pub(super) async fn answer(
 }
 
 /// Returns the same data for the metrics.
-pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refusal> {
+pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Rejection> {
     let all = of_all_shards(shard).await?;
     let late = all.iter().filter(|entry| entry.is_late).count() as u64;
     let omitted = all.len().saturating_sub(DEFAULT_LIMIT) as u64;
@@ -63,14 +63,14 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Refu
 }
 
 /// Collects the partitions from all shards, oldest transaction first.
-pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Refusal> {
+pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Rejection> {
     let mut all = Vec::new();
     let here = async |shard: Rc<Shard>| held_back_here(&shard).await;
     for of_one in shard.on_all(here).await {
         all.extend(of_one?);
     }
     let items = all.len();
-    Ok(beside(items, move || sorted(all)).await)
+    Ok(offload(items, move || sorted(all)).await)
 }
 
 fn sorted(mut all: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {

@@ -16,13 +16,13 @@ use millrace_shard::metrics::{
     Counter, Gauge, MAX_WATCHED_TOPICS, MINUTE, Stage, TooManyWatched, WATCH_TIME,
 };
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::report::Report;
 use super::{Page, PageError, Query, html, json, shards, text};
 
 /// Shards that are read and merged together, which limits the memory of a query.
-const SHARDS_AT_A_TIME: usize = 8;
+const MAX_CONCURRENT_SHARDS: usize = 8;
 
 /// With the `brokers` parameter, the histograms of single shards are rounded to within 3 %, so that
 /// those of a large broker fit into one message.
@@ -116,12 +116,12 @@ impl Report for HistReport {
             ..Document::default()
         };
         let mut uptime = None;
-        for owners in shards(shard, self.shard.as_deref())?.chunks(SHARDS_AT_A_TIME) {
+        for owners in shards(shard, self.shard.as_deref())?.chunks(MAX_CONCURRENT_SHARDS) {
             let calls = owners.iter().map(|owner| {
                 let wanted = self.clone();
                 shard.on(*owner, move |owner| gather(owner, wanted))
             });
-            let parts = join::all(calls, SHARDS_AT_A_TIME).await.into_iter();
+            let parts = join::all(calls, MAX_CONCURRENT_SHARDS).await.into_iter();
             let parts = parts
                 .map(|part| part?)
                 .collect::<Result<Vec<_>, PageError>>()?;
@@ -131,7 +131,7 @@ impl Report for HistReport {
                 parts.iter().for_each(|part| all.merge(part));
                 all
             };
-            all = beside(items, merge).await;
+            all = offload(items, merge).await;
         }
         Ok(all)
     }
@@ -247,7 +247,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
         .as_ref()
         .map_or(Stage::ALL, std::slice::from_ref)
     {
-        time_slice.go_on().await;
+        time_slice.proceed().await;
         if stage == Stage::Remote && wanted.stage.is_none() && !shard.has_stores() {
             continue;
         }
@@ -264,7 +264,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
     }
     if wanted.stage.is_none() && wanted.topic.is_none() {
         for (api, latency) in latencies.requests() {
-            time_slice.go_on().await;
+            time_slice.proceed().await;
             let before = base.as_ref().map(|it| it.request(api)).unwrap_or_default();
             let counts = Counts::from(&latency).since(&before);
             document.requests.insert(api.to_owned(), counts);

@@ -50,7 +50,7 @@ mod traffic;
 use std::rc::Rc;
 
 use millrace_model::ShardId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 pub(crate) use hist::HistReport;
@@ -98,7 +98,7 @@ pub enum PageError {
     Peer(String),
     /// A shard did not respond.
     #[error("{}", .0.message)]
-    Shard(#[from] Refusal),
+    Shard(#[from] Rejection),
 }
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -110,7 +110,7 @@ pub type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
 
 /// Renders a page that covers only this broker. `target` is a path with an optional query. The
 /// pages about partitions omit the topics that the caller may not describe.
-pub(crate) async fn answer_for(
+pub(crate) async fn render_local_page(
     shard: &Rc<Shard>,
     target: &str,
     may_describe: TopicFilter<'_>,
@@ -118,24 +118,24 @@ pub(crate) async fn answer_for(
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     match path {
         "/connections" => {
-            connections::answer(shard, &Query::parse(query, connections::KEYS)?).await
+            connections::respond(shard, &Query::parse(query, connections::KEYS)?).await
         }
-        "/clients" => clients::answer(shard, &Query::parse(query, clients::KEYS)?).await,
+        "/clients" => clients::respond(shard, &Query::parse(query, clients::KEYS)?).await,
         "/troubles" => {
-            health::answer(shard, &Query::parse(query, health::KEYS)?, may_describe).await
+            health::respond(shard, &Query::parse(query, health::KEYS)?, may_describe).await
         }
         "/held-back" => {
-            held_back::answer(shard, &Query::parse(query, held_back::KEYS)?, may_describe).await
+            held_back::respond(shard, &Query::parse(query, held_back::KEYS)?, may_describe).await
         }
         "/replicas" => {
-            replicas::answer(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
+            replicas::respond(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
         }
         "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
-        "/balance" => Box::pin(balance::answer(shard, may_describe)).await,
+        "/balance" => Box::pin(balance::respond(shard, may_describe)).await,
         "/storage" => {
-            storage::answer(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
+            storage::respond(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
         }
-        "/sample" => sample::answer(shard, query, may_describe).await,
+        "/sample" => sample::respond(shard, query, may_describe).await,
         "/console" => Ok(text(console(shard).await?)),
         other => Err(PageError::Path(other.to_owned())),
     }

@@ -3,17 +3,17 @@
 use millrace_replication::cluster::Partition;
 use millrace_wire::{PartitionCounts, Trouble};
 
-/// Adds a partition to the counts and returns its most severe problem. `least` is
+/// Adds a partition to the counts and returns its most severe problem. `min` is
 /// `min.insync.replicas`.
 pub fn count_partition(
     partition: &Partition,
-    least: usize,
+    min: usize,
     counts: &mut PartitionCounts,
 ) -> Option<Trouble> {
     // The required ISR size cannot exceed the number of replicas.
-    let least = least.min(partition.target().len());
+    let min = min.min(partition.target().len());
     let is_leaderless = partition.leader.is_none();
-    let is_under_min = partition.in_sync.len() < least;
+    let is_under_min = partition.in_sync.len() < min;
     // As in Kafka (KIP-352), a replica that is still being added is not missing.
     let is_under = partition.in_sync.len() + partition.adding.len() < partition.replicas.len();
     let preferred = partition.target().first().copied();
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn a_replica_that_is_being_added_is_not_missing() {
         let brokers = |ids: &[u32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
-        let trouble = |in_sync| {
+        let problem = |in_sync| {
             let partition = Partition {
                 replicas: brokers(&[1, 2, 4, 3]),
                 in_sync: brokers(in_sync),
@@ -56,7 +56,7 @@ mod tests {
             };
             count_partition(&partition, 2, &mut PartitionCounts::default())
         };
-        assert_eq!(trouble(&[1, 2, 3]), None);
-        assert_eq!(trouble(&[1, 2]), Some(Trouble::UnderReplicated));
+        assert_eq!(problem(&[1, 2, 3]), None);
+        assert_eq!(problem(&[1, 2]), Some(Trouble::UnderReplicated));
     }
 }

@@ -19,7 +19,7 @@ const PARTITION_LEN: usize = 72;
 const REPLICA_LEN: usize = 22;
 
 /// Returns the page that starts at the query's topic and partition.
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Shard,
     query: &Query<'_>,
     may_describe: TopicFilter<'_>,

@@ -9,7 +9,7 @@ use millrace_latency::sample::{BrokerSample, CommitSample, HostCounters};
 use millrace_replication::cluster::{ClusterTopic, DiskFault};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::services::Connected;
 
 use super::{Page, PageError, TopicFilter, connections, held_back, json};
@@ -31,7 +31,7 @@ const EXAMPLES: usize = 16;
 /// A connection is active if it was used within this time.
 const ACTIVE_SECONDS: f64 = 30.0;
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     query: &str,
     may_describe: TopicFilter<'_>,
@@ -85,7 +85,7 @@ pub(super) async fn answer(
         add_connections(connections, &mut sample);
         json(&sample)
     };
-    Ok(beside(usize::MAX, finish).await)
+    Ok(offload(usize::MAX, finish).await)
 }
 
 async fn commits(

@@ -6,7 +6,7 @@ use millrace_latency::storage::PlacementEntry;
 use millrace_model::LogId;
 use millrace_shard::partition::Directory;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::{Page, PageError, Query, TopicFilter, json};
 use crate::operations::disk;
@@ -14,7 +14,7 @@ use crate::operations::owners::call_owners;
 
 pub(super) const KEYS: &[&str] = &["topic"];
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     query: &Query<'_>,
     may_describe: TopicFilter<'_>,
@@ -36,7 +36,7 @@ pub(super) async fn answer(
     let find_placement = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
     let entries = call_owners(shard, logs, find_placement).await.into_iter();
     let entries = entries.collect::<Result<Vec<_>, _>>()?;
-    Ok(beside(entries.len(), move || json(&entries)).await)
+    Ok(offload(entries.len(), move || json(&entries)).await)
 }
 
 fn placement(owner: &Shard, log: LogId) -> PlacementEntry {

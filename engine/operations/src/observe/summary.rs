@@ -62,10 +62,10 @@ pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary
     };
     for topic in cluster.topics() {
         let single_before = single.partitions;
-        let least = cluster.min_in_sync(topic);
+        let min = cluster.min_in_sync(topic);
         let mut counts = PartitionCounts::default();
         for (log, partition) in topic.logs() {
-            count_partition(partition, least, &mut counts);
+            count_partition(partition, min, &mut counts);
             let remaining = partition.replicas.len() - partition.removing.len();
             single.partitions += u64::from(remaining == 1);
             if !(partition.adding.is_empty() && partition.removing.is_empty()) {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_latency::Counts;
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
 
@@ -24,7 +24,7 @@ pub struct Traffic {
 /// # Errors
 /// A shard has stopped.
 #[boxed]
-pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Refusal> {
+pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Rejection> {
     let mut all = Traffic::default();
     let here = async |shard: Rc<Shard>| {
         let metrics = shard.metrics();

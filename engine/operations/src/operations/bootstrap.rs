@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use millrace_config::config::Config;
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, CredentialChange};
 use millrace_runtime::{blocking, sleep};
 use millrace_security::Secret;
@@ -74,7 +74,7 @@ pub async fn check(config: &Config, cluster: &Cluster) -> Result<(), BootstrapEr
 
 /// Creates the users named in the files, once the broker has joined its cluster.
 #[boxed]
-pub async fn make_users(shard: Rc<Shard>) {
+pub async fn create_users(shard: Rc<Shard>) {
     let config = shard.config();
     let reset = config.data_dir.join(RESET_FILE);
     let reset = reset.exists().then_some((reset, UserAction::Reset));
@@ -84,14 +84,14 @@ pub async fn make_users(shard: Rc<Shard>) {
         return;
     }
     shard.joined().wait().await;
-    for (file, wanted) in reset.into_iter().chain(first) {
-        while wanted == UserAction::Reset || !shard.access().setup().has_users {
-            let Err(why) = make_user(&shard, &file, wanted).await else {
+    for (file, requested) in reset.into_iter().chain(first) {
+        while requested == UserAction::Reset || !shard.access().setup().has_users {
+            let Err(reason) = create_user(&shard, &file, requested).await else {
                 break;
             };
             // Never log the file's contents, even if they are malformed: they are secret.
-            millrace_log::error!(file = %file.display(), why, "cannot create the bootstrap user");
-            if wanted == UserAction::Reset {
+            millrace_log::error!(file = %file.display(), why = reason, "cannot create the bootstrap user");
+            if requested == UserAction::Reset {
                 break;
             }
             sleep(LONG_PAUSE).await;
@@ -99,7 +99,7 @@ pub async fn make_users(shard: Rc<Shard>) {
     }
 }
 
-async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(), String> {
+async fn create_user(shard: &Shard, file: &Path, requested: UserAction) -> Result<(), String> {
     let salts = [logins::nonce(), logins::nonce()];
     let [Ok(one), Ok(other)] = salts else {
         return Err("cannot obtain random bytes from the system".to_owned());
@@ -107,14 +107,14 @@ async fn make_user(shard: &Shard, file: &Path, wanted: UserAction) -> Result<(),
     let path: PathBuf = file.into();
     let read = blocking(move || read(&path, [one, other])).await;
     let (name, passwords) = read.map_err(|error| error.to_string())?;
-    while let Err(refusal) = put(shard, &name, &passwords, wanted).await {
-        if !refusal.code.is_retriable() {
-            return Err(refusal.message);
+    while let Err(rejection) = put(shard, &name, &passwords, requested).await {
+        if !rejection.code.is_retriable() {
+            return Err(rejection.message);
         }
         sleep(PAUSE).await;
     }
     millrace_log::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
-    match wanted {
+    match requested {
         UserAction::First => Ok(()),
         // Remove the file, or the next start would undo a later password change.
         UserAction::Reset => {
@@ -152,8 +152,8 @@ async fn put(
     shard: &Shard,
     name: &str,
     passwords: &[CredentialChange],
-    wanted: UserAction,
-) -> Result<(), Refusal> {
+    requested: UserAction,
+) -> Result<(), Rejection> {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let passwords = passwords.to_vec();
     let (exists, has_users) = {
@@ -161,7 +161,7 @@ async fn put(
         let exists = !cluster.credentials(name).is_empty();
         (exists, cluster.users().len() > 0)
     };
-    match (wanted, exists) {
+    match (requested, exists) {
         // Another broker created the first user in the meantime.
         (UserAction::First, _) if has_users => Ok(()),
         (UserAction::Reset, true) => users::restore(shard, &caller, name, passwords).await,

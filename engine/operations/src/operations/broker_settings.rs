@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_config::catalogue::{self, Kind};
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -30,7 +30,7 @@ pub struct BrokerSetting {
 /// # Errors
 /// The caller lacks the DescribeConfigs permission on the cluster.
 #[boxed]
-pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSetting>, Refusal> {
+pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSetting>, Rejection> {
     caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let layers = Layers::of(shard);
     let (mut settings, mut pace) = (Vec::new(), shard.pace());
@@ -62,7 +62,7 @@ pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSe
 /// # Errors
 /// The caller lacks the DescribeConfigs permission on the cluster.
 #[boxed]
-pub async fn overrides_json(shard: &Shard, caller: &Caller<'_>) -> Result<String, Refusal> {
+pub async fn overrides_json(shard: &Shard, caller: &Caller<'_>) -> Result<String, Rejection> {
     let settings = describe(shard, caller).await?.into_iter();
     let overrides: BTreeMap<_, _> = settings
         .filter(|setting| setting.source != ConfigSource::Default)

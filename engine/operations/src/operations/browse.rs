@@ -13,14 +13,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_console::answers::{LookedAt, Undecoded};
 use millrace_console::query::Query;
 use millrace_console::record::Record;
+use millrace_console::responses::{LookedAt, Undecoded};
 use millrace_macros::boxed;
 use millrace_model::batch::{self, BatchHeader, RecordBatch};
 use millrace_model::{Compression, Decompressor, ErrorCode, LogId, Offset, Timestamp};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::blocking;
 use millrace_shard::pages::Run;
@@ -165,15 +165,15 @@ pub async fn read(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
-    wanted: RecordRange,
-) -> Result<RecordPage, Refusal> {
+    requested: RecordRange,
+) -> Result<RecordPage, Rejection> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
         let decoder = Decoder::of(&shard, log);
         let reading = async move {
-            Reader::begin(&partition, wanted, decoder)
+            Reader::begin(&partition, requested, decoder)
                 .await?
                 .run()
                 .await
@@ -188,7 +188,7 @@ pub async fn read(
 /// # Errors
 /// The same as [`read`].
 #[boxed]
-pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Refusal> {
+pub async fn ends(shard: &Rc<Shard>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Rejection> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let ends = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
@@ -213,7 +213,7 @@ pub async fn value(
     caller: &Caller<'_>,
     log: LogId,
     offset: Offset,
-) -> Result<Option<Bytes>, Refusal> {
+) -> Result<Option<Bytes>, Rejection> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
     let value = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
@@ -224,7 +224,7 @@ pub async fn value(
                 .read(offset..below, 0, Access::Random)
                 .await
                 .map(|it| it.runs);
-            let runs = runs.map_err(|error| refuse(&partition, &error))?;
+            let runs = runs.map_err(|error| reject(&partition, &error))?;
             let Some(batch) = runs.first().and_then(first_batch) else {
                 return Err(no_record(offset));
             };
@@ -240,7 +240,7 @@ fn first_batch(run: &Run) -> Option<Vec<u8>> {
     Some(run.as_bytes()[batch].to_vec())
 }
 
-fn value_in(batch: &[u8], offset: Offset) -> Result<Option<Bytes>, Refusal> {
+fn value_in(batch: &[u8], offset: Offset) -> Result<Option<Bytes>, Rejection> {
     let mut scratch = Decompressor::new();
     let batch = RecordBatch::check(batch).map_err(|error| unreadable(&error))?;
     let records = batch.records(&mut scratch, UNPACKED_LIMIT);
@@ -251,19 +251,19 @@ fn value_in(batch: &[u8], offset: Offset) -> Result<Option<Bytes>, Refusal> {
     Ok(record.value.map(Bytes::copy_from_slice))
 }
 
-fn no_record(offset: Offset) -> Refusal {
+fn no_record(offset: Offset) -> Rejection {
     let message = format!("there is no record at offset {offset}");
-    Refusal::new(ErrorCode::OffsetOutOfRange, message)
+    Rejection::new(ErrorCode::OffsetOutOfRange, message)
 }
 
-pub(super) fn unreadable(error: &batch::BatchError) -> Refusal {
-    Refusal::new(
+pub(super) fn unreadable(error: &batch::BatchError) -> Rejection {
+    Rejection::new(
         ErrorCode::CorruptMessage,
         format!("a batch cannot be read: {error}"),
     )
 }
 
-pub(super) fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
+pub(super) fn reject(partition: &Partition, error: &ReadError) -> Rejection {
     let message = match error {
         ReadError::OutOfRange { offset, start, end } => {
             format!(
@@ -273,13 +273,13 @@ pub(super) fn refuse(partition: &Partition, error: &ReadError) -> Refusal {
         }
         error => format!("{}: {error}", partition.name()),
     };
-    Refusal::new(error.code(), message)
+    Rejection::new(error.code(), message)
 }
 
 /// The state of a read in progress.
 struct Reader {
     partition: Rc<Partition>,
-    wanted: RecordRange,
+    requested: RecordRange,
     /// The lowest offset that may be returned.
     floor: Offset,
     found: RecordPage,
@@ -292,34 +292,34 @@ struct Reader {
 impl Reader {
     async fn begin(
         partition: &Rc<Partition>,
-        wanted: RecordRange,
+        requested: RecordRange,
         decoder: Option<Decoder>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let end = ISOLATION.end(partition);
         let first_since = async |time| {
             let found = partition.find_timestamp(time).await;
-            let found = found.map_err(|error| refuse(partition, &error))?;
-            Ok::<_, Refusal>(found.map_or(end, |(offset, _)| offset.min(end)))
+            let found = found.map_err(|error| reject(partition, &error))?;
+            Ok::<_, Rejection>(found.map_or(end, |(offset, _)| offset.min(end)))
         };
         let start = partition.log_start();
-        let next = match wanted.from {
+        let next = match requested.from {
             From::Start => start,
             From::End => end,
             From::Since(time) => first_since(time).await?,
-            From::At(offset) if wanted.way == Direction::Back => offset.min(end),
+            From::At(offset) if requested.way == Direction::Back => offset.min(end),
             From::At(offset) if offset < start || offset > partition.log_end() => {
                 let error = ReadError::OutOfRange { offset, start, end };
-                return Err(refuse(partition, &error));
+                return Err(reject(partition, &error));
             }
             From::At(offset) => offset,
         };
-        let floor = match wanted.since {
+        let floor = match requested.since {
             Some(time) => first_since(time).await?,
             None => start,
         };
         Ok(Self {
             partition: Rc::clone(partition),
-            wanted,
+            requested,
             room: MAX_SHOWN,
             floor,
             found: RecordPage {
@@ -333,13 +333,13 @@ impl Reader {
         })
     }
 
-    async fn run(mut self) -> Result<RecordPage, Refusal> {
+    async fn run(mut self) -> Result<RecordPage, Rejection> {
         while !self.found.is_end
-            && self.found.records.len() < self.wanted.records
+            && self.found.records.len() < self.requested.records
             && self.room > 0
-            && self.found.looked_at.bytes < self.wanted.bytes
+            && self.found.looked_at.bytes < self.requested.bytes
         {
-            match self.wanted.way {
+            match self.requested.way {
                 Direction::Forward => self.step_forward().await?,
                 Direction::Back => self.step_back().await?,
             }
@@ -350,7 +350,7 @@ impl Reader {
         Ok(self.found)
     }
 
-    async fn step_forward(&mut self) -> Result<(), Refusal> {
+    async fn step_forward(&mut self) -> Result<(), Rejection> {
         let (from, end) = (self.found.next, ISOLATION.end(&self.partition));
         if from >= end {
             self.found.is_end = true;
@@ -363,13 +363,13 @@ impl Reader {
         Ok(())
     }
 
-    async fn step_back(&mut self) -> Result<(), Refusal> {
+    async fn step_back(&mut self) -> Result<(), Rejection> {
         let below = self.found.next;
         let block = match below > self.floor {
             true => self.partition.block_start_before(below).await,
             false => Ok(None),
         };
-        let block = block.map_err(|error| refuse(&self.partition, &error))?;
+        let block = block.map_err(|error| reject(&self.partition, &error))?;
         let Some(block) = block else {
             self.found.is_end = true;
             return Ok(());
@@ -390,15 +390,15 @@ impl Reader {
     /// Adds records up to the count and size limits. If some are left over, the next page starts
     /// after the last one added.
     fn take(&mut self, records: Vec<Record>) {
-        let most = self.wanted.records - self.found.records.len();
+        let max = self.requested.records - self.found.records.len();
         let mut room = 0;
-        while room < most.min(records.len()) && self.room > 0 {
+        while room < max.min(records.len()) && self.room > 0 {
             self.room = self.room.saturating_sub(records[room].cost());
             room += 1;
         }
         if records.len() > room {
             let last = Offset(records[room - 1].offset.0);
-            self.found.next = match self.wanted.way {
+            self.found.next = match self.requested.way {
                 Direction::Forward => last.plus(1),
                 Direction::Back => last,
             };
@@ -408,7 +408,7 @@ impl Reader {
 
     /// Returns the matching records in a range, and the offset where the read ended. The range may
     /// end within a batch.
-    async fn read(&mut self, range: Range<Offset>) -> Result<(Vec<Record>, Offset), Refusal> {
+    async fn read(&mut self, range: Range<Offset>) -> Result<(Vec<Record>, Offset), Rejection> {
         let (runs, aborted) = self.frames(range.start).await?;
         let Some(last) = runs.last() else {
             return Ok((Vec::new(), range.end));
@@ -428,34 +428,34 @@ impl Reader {
                 if header.attributes.is_control() || is_aborted(&header, &aborted) {
                     continue;
                 }
-                self.note_time(&header);
+                self.record_time(&header);
                 if self.decoder.is_some() {
                     to_decode.push(bytes.to_vec());
-                    self.time_slice.go_on().await;
+                    self.time_slice.proceed().await;
                     continue;
                 }
-                let look = BatchFilter {
+                let check = BatchFilter {
                     partition: self.partition.id().partition.0,
                     range: range.clone(),
-                    query: Arc::clone(&self.wanted.query),
-                    shown: self.wanted.shown,
+                    query: Arc::clone(&self.requested.query),
+                    shown: self.requested.shown,
                 };
                 let (records, seen) = match is_long(&header) {
                     true => {
                         let bytes = bytes.to_vec();
                         self.time_slice
-                            .awaiting(blocking(move || look.at(&bytes)))
+                            .awaiting(blocking(move || check.at(&bytes)))
                             .await?
                     }
-                    false => look.at(bytes)?,
+                    false => check.at(bytes)?,
                 };
                 self.found.looked_at.records += seen;
                 found.extend(records);
-                self.time_slice.go_on().await;
+                self.time_slice.proceed().await;
             }
         }
         if let Some(decoder) = self.decoder.clone().filter(|_| !to_decode.is_empty()) {
-            let scan = decoder.scan(to_decode, range, self.wanted.clone());
+            let scan = decoder.scan(to_decode, range, self.requested.clone());
             let scan = self.time_slice.awaiting(scan).await?;
             self.found.looked_at.records += scan.seen;
             self.found.undecoded.add(&scan.undecoded);
@@ -465,9 +465,9 @@ impl Reader {
     }
 
     /// Updates the timestamp reached. A backward read uses the first batch of each block.
-    fn note_time(&mut self, header: &BatchHeader) {
+    fn record_time(&mut self, header: &BatchHeader) {
         let is_first = self.found.reached.is_none();
-        self.found.reached = match self.wanted.way {
+        self.found.reached = match self.requested.way {
             Direction::Back if !is_first => self.found.reached,
             Direction::Back if !header.attributes.has_delete_horizon() => {
                 Some(header.base_timestamp)
@@ -477,18 +477,19 @@ impl Reader {
     }
 
     /// Reads the frames at `from` with their aborted transactions.
-    async fn frames(&self, from: Offset) -> Result<(Vec<Run>, Vec<AbortedTransaction>), Refusal> {
+    async fn frames(&self, from: Offset) -> Result<(Vec<Run>, Vec<AbortedTransaction>), Rejection> {
         // Only a search reads far enough to need read-ahead.
-        let access = match self.wanted.way == Direction::Forward && self.found.looked_at.bytes > 0 {
-            true => Access::Sequential,
-            false => Access::Random,
-        };
+        let access =
+            match self.requested.way == Direction::Forward && self.found.looked_at.bytes > 0 {
+                true => Access::Sequential,
+                false => Access::Random,
+            };
         loop {
             let read = self
                 .partition
                 .read(from..ISOLATION.end(&self.partition), READ_LEN, access)
                 .await;
-            let read = read.map_err(|error| refuse(&self.partition, &error))?;
+            let read = read.map_err(|error| reject(&self.partition, &error))?;
             if let Some(aborted) = self.aborted(&read).await? {
                 return Ok((read.runs, aborted));
             }
@@ -496,7 +497,7 @@ impl Reader {
     }
 
     /// Returns the aborted transactions if any batch is transactional, or `None` to repeat the read.
-    async fn aborted(&self, read: &LogRead) -> Result<Option<Vec<AbortedTransaction>>, Refusal> {
+    async fn aborted(&self, read: &LogRead) -> Result<Option<Vec<AbortedTransaction>>, Rejection> {
         let is_transactional = |run: &Run| {
             let bytes = run.as_bytes();
             let headers = run.batches().map(|place| BatchHeader::parse(&bytes[place]));
@@ -508,7 +509,7 @@ impl Reader {
             return Ok(Some(Vec::new()));
         }
         let aborted = self.partition.aborted_in(read).await;
-        aborted.map_err(|error| refuse(&self.partition, &error))
+        aborted.map_err(|error| reject(&self.partition, &error))
     }
 }
 
@@ -538,7 +539,7 @@ struct BatchFilter {
 
 impl BatchFilter {
     /// Returns the matching records and the number of records scanned.
-    fn at(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Refusal> {
+    fn at(&self, bytes: &[u8]) -> Result<(Vec<Record>, u64), Rejection> {
         let mut scratch = Decompressor::new();
         let batch = RecordBatch::check(bytes).map_err(|error| unreadable(&error))?;
         let header = *batch.header();

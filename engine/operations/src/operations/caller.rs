@@ -9,7 +9,7 @@ use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_shard::audit::{Audit, ChangeKind, Origin, short};
 
-use super::rights::Rights;
+use super::permissions::Permissions;
 
 /// The caller of an operation and how it is connected.
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ pub struct Caller<'a> {
     /// The listener that the client connected to.
     pub listener: &'a str,
     /// The ACLs that apply, or `None` if everything is allowed.
-    pub rights: Option<Rights<'a>>,
+    pub permissions: Option<Permissions<'a>>,
     /// The audit log.
     pub audit: &'a Audit,
 }
@@ -72,7 +72,7 @@ impl<'a> Caller<'a> {
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             protocol: Protocol::Native,
             listener: QUIC_LISTENER,
-            rights: None,
+            permissions: None,
             audit,
         }
     }
@@ -157,7 +157,7 @@ mod tests {
             address: "::ffff:10.0.0.1".parse().unwrap(),
             protocol: Protocol::Kafka,
             listener: "KAFKA",
-            rights: None,
+            permissions: None,
             audit: &Audit::default(),
         };
         let expected = "anonymous as \"a\\nb\" from 10.0.0.1 (Kafka protocol, listener KAFKA)";

@@ -3,7 +3,7 @@
 use millrace_controller::ControllerStatus;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Command, CommandResult, ConfigChange, ElectionKind, MetadataSummary, NamedOwner, Operation,
     TRANSACTIONS, VoterChange,
@@ -16,7 +16,7 @@ use super::{Caller, Protocol, pins};
 use crate::coordinator::transactions::TRANSACTION_VERSION;
 
 /// Maximum partitions per command, because its result holds a few hundred bytes of state for each.
-pub(crate) const ELECTIONS_A_COMMAND: usize = 1_000;
+pub(crate) const ELECTIONS_PER_COMMAND: usize = 1_000;
 
 /// Reassigns a partition to these brokers, preferred leader first. `None` cancels an ongoing
 /// reassignment.
@@ -29,7 +29,7 @@ pub async fn reassign(
     caller: &Caller<'_>,
     log: LogId,
     target: Option<Vec<BrokerId>>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     {
         let cluster = shard.metadata().cluster();
@@ -82,28 +82,28 @@ pub async fn elect(
     caller: &Caller<'_>,
     kind: ElectionKind,
     logs: &[LogId],
-) -> Vec<Result<(), Refusal>> {
-    if let Err(refusal) = caller.may(Operation::Alter, Resource::CLUSTER) {
-        return vec![Err(refusal); logs.len()];
+) -> Vec<Result<(), Rejection>> {
+    if let Err(rejection) = caller.may(Operation::Alter, Resource::CLUSTER) {
+        return vec![Err(rejection); logs.len()];
     }
     let mut results = Vec::with_capacity(logs.len());
-    for partitions in logs.chunks(ELECTIONS_A_COMMAND) {
+    for partitions in logs.chunks(ELECTIONS_PER_COMMAND) {
         let command = Command::ElectLeaders {
             kind,
             partitions: partitions.to_vec(),
         };
-        let refused = match shard.controller().propose(command).await {
+        let rejected = match shard.controller().propose(command).await {
             Ok(CommandResult::Partitions(outcomes)) if outcomes.len() == partitions.len() => {
                 results.extend(outcomes.iter().map(|outcome| validated(outcome.code)));
                 continue;
             }
             Ok(_) => {
                 let message = "unexpected response from the controller";
-                Refusal::new(ErrorCode::UnknownServerError, message)
+                Rejection::new(ErrorCode::UnknownServerError, message)
             }
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
-        results.extend(partitions.iter().map(|_| Err(refused.clone())));
+        results.extend(partitions.iter().map(|_| Err(rejected.clone())));
     }
     let elected = results.iter().filter(|result| result.is_ok()).count();
     if elected > 0 {
@@ -117,7 +117,7 @@ pub async fn elect(
     results
 }
 
-fn validated(code: ErrorCode) -> Result<(), Refusal> {
+fn validated(code: ErrorCode) -> Result<(), Rejection> {
     let message = match code {
         ErrorCode::None => return Ok(()),
         ErrorCode::ElectionNotNeeded => "the partition already has the requested leader",
@@ -128,7 +128,7 @@ fn validated(code: ErrorCode) -> Result<(), Refusal> {
         ErrorCode::UnknownTopicOrPartition => "there is no such partition",
         _ => "no leader was elected",
     };
-    Err(Refusal::new(code, message))
+    Err(Rejection::new(code, message))
 }
 
 /// Cordons or uncordons a broker. A cordoned broker gets no new replicas, and its existing ones are
@@ -142,7 +142,7 @@ pub async fn cordon(
     caller: &Caller<'_>,
     broker: BrokerId,
     cordoned: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     if cordoned {
         shard.metadata().cluster().check_emptying(broker)?;
@@ -166,7 +166,7 @@ pub async fn unregister(
     shard: &Shard,
     caller: &Caller<'_>,
     broker: BrokerId,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let command = Command::Unregister { broker };
     shard.controller().propose(command).await?;
@@ -183,7 +183,7 @@ pub async fn change_voters(
     shard: &Shard,
     caller: &Caller<'_>,
     change: VoterChange,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
     caller.audit_change(
@@ -204,7 +204,7 @@ pub async fn set_feature_level(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u16,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
@@ -222,7 +222,7 @@ pub async fn set_transaction_version(
     shard: &Shard,
     caller: &Caller<'_>,
     level: u8,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let now = shard.metadata().cluster().feature_level();
     let level_of_cluster = now.max(TRANSACTIONS);
@@ -251,7 +251,7 @@ pub async fn set_transaction_version(
 /// # Errors
 /// The broker is stopping.
 #[boxed]
-pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStatus, Refusal> {
+pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStatus, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().status().await
 }
@@ -265,7 +265,7 @@ pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStat
 pub async fn compare_metadata(
     shard: &Shard,
     caller: &Caller<'_>,
-) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Refusal> {
+) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().compare_metadata().await
 }
@@ -275,7 +275,7 @@ pub async fn compare_metadata(
 /// # Errors
 /// The quorum currently has no leader.
 #[boxed]
-pub async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Refusal> {
+pub async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().quorum_report().await
 }

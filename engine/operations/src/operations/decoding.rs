@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_console::answers::Undecoded;
 use millrace_console::record::{BySchema, DisplayBytes, LISTED_BYTES, Record};
+use millrace_console::responses::Undecoded;
 use millrace_model::batch::{self, BatchError, BatchHeader, RecordBatch};
 use millrace_model::{Decompressor, ErrorCode, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_schema::{Decoded, Error, Framed, Part, Registry, SchemaId};
 use millrace_shard::shard::Shard;
 
@@ -91,16 +91,16 @@ impl Decoder {
         self,
         batches: Vec<Vec<u8>>,
         range: Range<Offset>,
-        wanted: RecordRange,
-    ) -> Result<Scan, Refusal> {
+        requested: RecordRange,
+    ) -> Result<Scan, Rejection> {
         let permit = ScanPermit::acquire(self.max_scans)?;
         let scan = millrace_runtime::detached(move || {
             let _permit = permit;
-            self.scan_here(batches, &range, &wanted)
+            self.scan_here(batches, &range, &requested)
         });
         match scan.await {
             Ok(scan) => scan.map_err(|error| unreadable(&error)),
-            Err(error) => Err(Refusal::new(
+            Err(error) => Err(Rejection::new(
                 ErrorCode::UnknownServerError,
                 format!("cannot decode records: {error}"),
             )),
@@ -111,30 +111,30 @@ impl Decoder {
         &self,
         batches: Vec<Vec<u8>>,
         range: &Range<Offset>,
-        wanted: &RecordRange,
+        requested: &RecordRange,
     ) -> Result<Scan, BatchError> {
         let (mut scan, mut scratch) = (Scan::default(), Decompressor::new());
-        'batches: for bytes in in_order(batches, wanted.way) {
+        'batches: for bytes in in_order(batches, requested.way) {
             let batch = RecordBatch::check(&bytes)?;
             let header = *batch.header();
             let records = batch.records(&mut scratch, UNPACKED_LIMIT)?;
-            let records = in_order(records.collect::<Result<Vec<_>, _>>()?, wanted.way);
+            let records = in_order(records.collect::<Result<Vec<_>, _>>()?, requested.way);
             for record in records.iter().filter(|it| range.contains(&it.offset)) {
-                if scan.records.len() > wanted.records {
+                if scan.records.len() > requested.records {
                     break 'batches;
                 }
-                self.look_at(&header, record, wanted, &mut scan);
+                self.inspect(&header, record, requested, &mut scan);
             }
         }
-        scan.records = in_order(scan.records, wanted.way);
+        scan.records = in_order(scan.records, requested.way);
         Ok(scan)
     }
 
-    fn look_at(
+    fn inspect(
         &self,
         header: &BatchHeader,
         record: &batch::Record<'_>,
-        wanted: &RecordRange,
+        requested: &RecordRange,
         scan: &mut Scan,
     ) {
         let parts = [(Part::Key, record.key), (Part::Value, record.value)];
@@ -164,14 +164,14 @@ impl Decoder {
         let mut decoded = *record;
         decoded.key = key_text.as_deref().map(str::as_bytes).or(record.key);
         decoded.value = value_text.as_deref().map(str::as_bytes).or(record.value);
-        if wanted
+        if requested
             .query
             .matches_decoded(self.partition, record, &decoded)
         {
             scan.records.push(Record {
                 key_schema: key.as_ref().map(|it| it.shown(LISTED_BYTES).into()),
-                value_schema: value.as_ref().map(|it| it.shown(wanted.shown).into()),
-                ..Record::of(self.partition, header, record, wanted.shown)
+                value_schema: value.as_ref().map(|it| it.shown(requested.shown).into()),
+                ..Record::of(self.partition, header, record, requested.shown)
             });
         }
     }
@@ -200,16 +200,16 @@ impl Outcome {
         }
     }
 
-    fn shown(&self, most: usize) -> BySchema {
+    fn shown(&self, max: usize) -> BySchema {
         let decoded = self.result.as_ref().ok();
         let json = decoded
-            .map(|it| DisplayBytes::of(it.json.as_bytes(), most))
+            .map(|it| DisplayBytes::of(it.json.as_bytes(), max))
             .unwrap_or_default();
         BySchema {
             id: self.id.to_string(),
             format: decoded.map(|it| it.format.to_owned()),
             json: json.text,
-            cut: json.is_cut,
+            cut: json.is_truncated,
             error: self.result.as_ref().err().map(ToString::to_string),
         }
     }
@@ -223,12 +223,12 @@ fn max_scans(shard_memory: usize, shards: usize) -> usize {
 struct ScanPermit;
 
 impl ScanPermit {
-    fn acquire(max_scans: usize) -> Result<Self, Refusal> {
+    fn acquire(max_scans: usize) -> Result<Self, Rejection> {
         let (running, permit) = (SCANS.fetch_add(1, Ordering::Relaxed), Self);
         let message = "too many concurrent reads are decoding records; try again";
         match running < max_scans {
             true => Ok(permit),
-            false => Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)),
+            false => Err(Rejection::new(ErrorCode::ThrottlingQuotaExceeded, message)),
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use serde::{Deserialize, Serialize};
 
 use super::Caller;
@@ -38,7 +38,7 @@ pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     topic: Option<&str>,
-) -> Result<Vec<PartitionDelays>, Refusal> {
+) -> Result<Vec<PartitionDelays>, Rejection> {
     let describe = |found: Statistics| {
         let name = shard.metadata().name(found.log.topic);
         let is_listed = topic.is_none_or(|topic| topic == &*name)
@@ -57,7 +57,7 @@ pub async fn list(
     for of_one in shard.on_all(here).await {
         all.extend(shard.pace().filter_map(of_one?, describe).await);
     }
-    let sorted = beside(all.len(), move || {
+    let sorted = offload(all.len(), move || {
         all.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         all
     });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, Secret};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Command, DelegationToken, Operation, QUEUES, ResourceType, TokenChange,
 };
@@ -49,14 +49,14 @@ impl<'a> TokenAdmin<'a> {
     /// # Errors
     /// `DELEGATION_TOKEN_REQUEST_NOT_ALLOWED` if the caller is anonymous, or has logged in with a
     /// token and could otherwise extend its own access.
-    pub fn new(shard: &'a Shard, caller: Caller<'a>, login: LoginKind) -> Result<Self, Refusal> {
+    pub fn new(shard: &'a Shard, caller: Caller<'a>, login: LoginKind) -> Result<Self, Rejection> {
         match (caller.identity, login) {
             (CallerIdentity::User(user), LoginKind::Direct) => Ok(Self {
                 shard,
                 caller,
                 user: user.name(),
             }),
-            _ => Err(Refusal::new(
+            _ => Err(Rejection::new(
                 ErrorCode::DelegationTokenRequestNotAllowed,
                 "log in without a delegation token to manage tokens",
             )),
@@ -71,9 +71,9 @@ impl<'a> TokenAdmin<'a> {
     pub async fn create(
         &self,
         owner: Option<String>,
-        renewers: Result<Vec<String>, Refusal>,
+        renewers: Result<Vec<String>, Rejection>,
         lifetime_ms: i64,
-    ) -> Result<IssuedToken, Refusal> {
+    ) -> Result<IssuedToken, Rejection> {
         let owner = owner.unwrap_or_else(|| self.user.to_owned());
         if owner != self.user {
             self.caller.may(
@@ -83,7 +83,7 @@ impl<'a> TokenAdmin<'a> {
         }
         let (renewers, key) = (renewers?, self.key()?);
         let random = random_bits()
-            .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+            .map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?;
         let issued_ms = clock::timestamp().0;
         let max_ms = deadline(
             issued_ms,
@@ -119,7 +119,7 @@ impl<'a> TokenAdmin<'a> {
     /// # Errors
     /// Tokens are disabled, the token is unknown or has expired, or the caller may not renew it.
     #[boxed]
-    pub async fn renew(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Refusal> {
+    pub async fn renew(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Rejection> {
         let (token, now_ms) = (self.find(hmac).await?, clock::timestamp().0);
         check_not_expired(&token, now_ms)?;
         self.check_renewer(&token)?;
@@ -136,7 +136,7 @@ impl<'a> TokenAdmin<'a> {
     /// # Errors
     /// The same as [`Self::renew`].
     #[boxed]
-    pub async fn expire(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Refusal> {
+    pub async fn expire(&self, hmac: &Secret, period_ms: i64) -> Result<i64, Rejection> {
         let (token, now_ms) = (self.find(hmac).await?, clock::timestamp().0);
         self.check_renewer(&token)?;
         if period_ms < 0 {
@@ -160,7 +160,10 @@ impl<'a> TokenAdmin<'a> {
     /// # Errors
     /// Tokens are disabled.
     #[boxed]
-    pub async fn list(&self, users: Option<BTreeSet<String>>) -> Result<Vec<IssuedToken>, Refusal> {
+    pub async fn list(
+        &self,
+        users: Option<BTreeSet<String>>,
+    ) -> Result<Vec<IssuedToken>, Rejection> {
         let (key, now_ms) = (self.key()?, clock::timestamp().0);
         let cluster = self.shard.metadata().cluster().clone();
         let is_selected = |user| {
@@ -176,7 +179,7 @@ impl<'a> TokenAdmin<'a> {
                     token: Arc::clone(token),
                 });
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         Ok(listed)
     }
@@ -194,10 +197,10 @@ impl<'a> TokenAdmin<'a> {
                 .can(Operation::DescribeTokens, user_resource(&owner))
     }
 
-    fn key(&self) -> Result<DelegationKey, Refusal> {
+    fn key(&self) -> Result<DelegationKey, Rejection> {
         let key = self.shard.config().delegation_key.clone();
         key.ok_or_else(|| {
-            Refusal::new(
+            Rejection::new(
                 ErrorCode::DelegationTokenAuthDisabled,
                 "delegation.token.secret.key is not set",
             )
@@ -208,25 +211,25 @@ impl<'a> TokenAdmin<'a> {
         self.shard.config().delegation_token_expiry_time.0
     }
 
-    async fn find(&self, hmac: &Secret) -> Result<Arc<DelegationToken>, Refusal> {
+    async fn find(&self, hmac: &Secret) -> Result<Arc<DelegationToken>, Rejection> {
         let (key, mut time_slice) = (self.key()?, TimeSlice::default());
         let cluster = self.shard.metadata().cluster().clone();
         for token in cluster.tokens() {
             if key.hmac(&token.id) == *hmac {
                 return Ok(Arc::clone(token));
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
-        Err(Refusal::new(
+        Err(Rejection::new(
             ErrorCode::DelegationTokenNotFound,
             "no token has this HMAC",
         ))
     }
 
-    fn check_renewer(&self, token: &DelegationToken) -> Result<(), Refusal> {
+    fn check_renewer(&self, token: &DelegationToken) -> Result<(), Rejection> {
         match token.is_renewable_by(self.user) {
             true => Ok(()),
-            false => Err(Refusal::new(
+            false => Err(Rejection::new(
                 ErrorCode::DelegationTokenOwnerMismatch,
                 "only the owner and the renewers may change a token",
             )),
@@ -238,7 +241,7 @@ impl<'a> TokenAdmin<'a> {
         token: &DelegationToken,
         now_ms: i64,
         expiry_ms: i64,
-    ) -> Result<i64, Refusal> {
+    ) -> Result<i64, Rejection> {
         let (id, expiry_ms) = (token.id.clone(), expiry_ms.min(token.max_ms));
         self.commit(TokenChange::SetExpiry {
             id,
@@ -255,7 +258,7 @@ impl<'a> TokenAdmin<'a> {
         Ok(expiry_ms)
     }
 
-    async fn commit(&self, change: TokenChange) -> Result<(), Refusal> {
+    async fn commit(&self, change: TokenChange) -> Result<(), Rejection> {
         let command = Command::AlterToken(Box::new(change));
         self.shard.controller().propose(command).await.map(drop)
     }
@@ -285,9 +288,9 @@ fn user_resource(user: &Principal) -> Resource<'_> {
     }
 }
 
-fn check_not_expired(token: &DelegationToken, now_ms: i64) -> Result<(), Refusal> {
+fn check_not_expired(token: &DelegationToken, now_ms: i64) -> Result<(), Rejection> {
     match token.has_expired(now_ms) {
-        true => Err(Refusal::new(
+        true => Err(Rejection::new(
             ErrorCode::DelegationTokenExpired,
             "the token has expired",
         )),

@@ -8,7 +8,7 @@ use millrace_config::config::Cordons;
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{NamedOwner, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::partition::{Directory, partition_name};
@@ -37,7 +37,7 @@ pub struct ReplicaUse {
 pub async fn measure(
     shard: &Rc<Shard>,
     logs: impl Iterator<Item = LogId>,
-) -> Result<Vec<ReplicaUse>, Refusal> {
+) -> Result<Vec<ReplicaUse>, Rejection> {
     let logs = shard.pace().map(logs, |log| (log, ())).await;
     let measure = |owner: Rc<Shard>, log, ()| async move {
         if owner.directory_of(log).is_none() && owner.metadata().is_held(log) {
@@ -74,9 +74,9 @@ pub async fn measure(
 pub async fn move_replica(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    log: Result<LogId, Refusal>,
+    log: Result<LogId, Rejection>,
     path: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let target = find(shard, path)?;
     target.check_online()?;
@@ -84,7 +84,7 @@ pub async fn move_replica(
     // Naming the current directory cancels a move, even one that leaves a cordoned directory.
     if is_cordoned(shard, target) && source.is_none_or(|it| it.index() != target.index()) {
         let message = format!("the directory {path} is cordoned");
-        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let (log, index) = (log?.parent(), target.index());
     shard.metadata().partition(log)?;
@@ -96,7 +96,7 @@ pub async fn move_replica(
     }
     if !is_held {
         let message = format!("broker {} has no replica of {name}", shard.broker());
-        return Err(Refusal::new(ErrorCode::ReplicaNotAvailable, message));
+        return Err(Rejection::new(ErrorCode::ReplicaNotAvailable, message));
     }
     pins::keep_assignment(shard, log.topic).await;
     let start = async move |owner: Rc<Shard>| owner.start_move(log, index);
@@ -133,7 +133,7 @@ pub(super) fn check_cordons(shard: &Shard, owner: &NamedOwner, value: &str) -> R
     cordons.check(&paths)
 }
 
-fn find<'a>(shard: &'a Shard, path: &str) -> Result<&'a Directory, Refusal> {
+fn find<'a>(shard: &'a Shard, path: &str) -> Result<&'a Directory, Rejection> {
     let mut all = shard.directories().iter().map(Rc::as_ref);
     let found = all.find(|it| it.state().holds_logs() && it.state().path() == Path::new(path));
     found.ok_or_else(|| {
@@ -141,6 +141,6 @@ fn find<'a>(shard: &'a Shard, path: &str) -> Result<&'a Directory, Refusal> {
             "{path} is not an absolute path from log.dirs of broker {}",
             shard.broker()
         );
-        Refusal::new(ErrorCode::LogDirNotFound, message)
+        Rejection::new(ErrorCode::LogDirNotFound, message)
     })
 }

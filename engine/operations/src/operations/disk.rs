@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use millrace_latency::storage::StorageDocument;
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use serde::{Deserialize, Serialize};
 
 use super::directories::{self, ReplicaUse};
@@ -49,7 +49,7 @@ struct TopicUse {
 /// # Errors
 /// The caller may not describe the cluster.
 #[boxed]
-pub async fn describe(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<DiskUse, Refusal> {
+pub async fn describe(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<DiskUse, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     measure(shard, &may_describe).await
@@ -59,7 +59,7 @@ pub async fn describe(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<DiskUse,
 pub(crate) async fn measure(
     shard: &Rc<Shard>,
     may_describe: &dyn Fn(&str) -> bool,
-) -> Result<DiskUse, Refusal> {
+) -> Result<DiskUse, Rejection> {
     let cluster = shard.metadata().cluster().clone();
     let here = |(log, _)| shard.metadata().is_held(log).then_some(log);
     let logs = cluster.topics().flat_map(|topic| topic.logs());
@@ -83,7 +83,7 @@ pub(crate) async fn measure(
         log_bytes: replicas.iter().filter_map(|it| it.bytes).sum(),
         unreadable_replicas: replicas.iter().filter(|it| it.bytes.is_none()).count(),
         total_topics,
-        topics: beside(total_topics, largest).await,
+        topics: offload(total_topics, largest).await,
         problems: storage.problems(),
         storage: Some(storage),
     })

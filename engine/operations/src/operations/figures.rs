@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, ShardId, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::partition::{Partition, ProducedTotals};
 use millrace_shard::shard::Shard;
@@ -64,7 +64,7 @@ fn figures(shard: &Shard, partition: &Partition) -> Figures {
 pub(crate) async fn of_open(
     shard: &Rc<Shard>,
     logs: Vec<LogId>,
-) -> Result<HashMap<LogId, Figures>, Refusal> {
+) -> Result<HashMap<LogId, Figures>, Rejection> {
     let mut found = HashMap::default();
     let mut of_owner: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     for log in logs {
@@ -94,7 +94,7 @@ pub(crate) async fn of_open(
 /// # Errors
 /// A shard has ended.
 #[boxed]
-pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Refusal> {
+pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Rejection> {
     let mut all: HashMap<TopicId, Sum> = HashMap::default();
     let here = async |shard: Rc<Shard>| {
         let mut found: HashMap<TopicId, Sum> = HashMap::default();

@@ -9,7 +9,7 @@ use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::Caller;
-use super::group_rights::{Withheld, authorize, refused, topic_rights};
+use super::group_permissions::{DeniedItems, authorize, rejected, topic_permissions};
 use crate::coordinator::groups::Groups;
 use crate::coordinator::transactions::InTransaction;
 
@@ -19,13 +19,13 @@ use crate::coordinator::transactions::InTransaction;
 pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) -> Response {
     let withheld = match authorize(caller, &mut request) {
         Ok(withheld) => withheld,
-        Err(refusal) => return refused(refusal),
+        Err(rejection) => return rejected(rejection),
     };
-    if let Some(answer) = withheld.is_all_of(&request) {
-        return answer;
+    if let Some(reply) = withheld.is_all_of(&request) {
+        return reply;
     }
     if let Request::ConsumerHeartbeat(heartbeat) = &mut request {
-        heartbeat.rights = topic_rights(shard, caller);
+        heartbeat.permissions = topic_permissions(shard, caller);
     }
     let deleted = match &request {
         Request::Delete { group } => Some(group.clone()),
@@ -41,7 +41,7 @@ pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) 
         );
     }
     let response = match (withheld, response) {
-        (Withheld::FromLists, Response::Listed(groups)) => {
+        (DeniedItems::FromLists, Response::Listed(groups)) => {
             let known = |it: ListedGroup| {
                 let may_know = caller.can(Operation::Describe, Resource::group(&it.group));
                 may_know.then_some(it)
@@ -60,7 +60,7 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
         assignment: Some(assigned),
         ..
     } = &mut response
-        && caller.rights.is_some()
+        && caller.permissions.is_some()
     {
         let cluster = shard.metadata().cluster();
         assigned.retain(|of| {
@@ -79,8 +79,8 @@ pub async fn call_until(
     mut request: Request,
     enough: impl Future<Output = ()>,
 ) -> Response {
-    if let Err(refusal) = authorize(caller, &mut request) {
-        return refused(refusal);
+    if let Err(rejection) = authorize(caller, &mut request) {
+        return rejected(rejection);
     }
     let groups = Groups::of(shard);
     groups.call_until(client(caller), request, enough).await
@@ -95,16 +95,16 @@ pub async fn commit_in_transaction(
     commit: TransactionalCommit,
 ) -> Response {
     let id = Resource::transactional_id(&transaction.id);
-    if let Err(refusal) = caller.may(Operation::Write, id) {
-        return refused(refusal);
+    if let Err(rejection) = caller.may(Operation::Write, id) {
+        return rejected(rejection);
     }
     let mut request = Request::CommitInTransaction(commit);
     let withheld = match authorize(caller, &mut request) {
         Ok(withheld) => withheld,
-        Err(refusal) => return refused(refusal),
+        Err(rejection) => return rejected(rejection),
     };
-    if let Some(answer) = withheld.is_all_of(&request) {
-        return answer;
+    if let Some(response) = withheld.is_all_of(&request) {
+        return response;
     }
     let Request::CommitInTransaction(commit) = request else {
         unreachable!("authorization does not change the request type");

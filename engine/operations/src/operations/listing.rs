@@ -10,7 +10,7 @@ use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_runtime::collections::HashMap;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::{Pace, beside};
+use millrace_shard::shard::pace::{Pace, offload};
 
 use super::Caller;
 
@@ -18,7 +18,7 @@ use super::Caller;
 const NEAR: usize = 3;
 
 /// Maximum edit distance of a suggestion.
-const MOST_CHANGES: usize = 3;
+const MAX_EDIT_DISTANCE: usize = 3;
 
 /// Longer search terms get no suggestions.
 const MAX_WORD: usize = 64;
@@ -40,17 +40,17 @@ pub struct Page {
     pub total: usize,
     pub topics: Vec<ClusterTopic>,
     /// Whether more follow.
-    pub goes_on: bool,
+    pub has_more: bool,
     /// Similar names, if nothing matches.
     pub near: Vec<Arc<str>>,
 }
 
 /// Lists matching topics that the caller may describe.
 #[boxed]
-pub async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -> Page {
+pub async fn list(shard: &Shard, caller: &Caller<'_>, requested: TopicFilter<'_>) -> Page {
     // Cloning is cheap: the copy shares its data with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
-    let word = wanted.word.to_ascii_lowercase();
+    let word = requested.word.to_ascii_lowercase();
     let (mut matching, mut pace) = (Vec::new(), shard.pace());
     for topic in cluster.topics() {
         let matches = word.is_empty() || topic.name.to_ascii_lowercase().contains(&word);
@@ -60,27 +60,27 @@ pub async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -
         pace.step().await;
     }
     let total = matching.len();
-    if let Some(weights) = wanted.weights {
+    if let Some(weights) = requested.weights {
         let weight = |topic: &ClusterTopic| weights.get(&topic.id).copied().unwrap_or(0);
         // Topics of equal weight stay in name order.
-        let key = |(place, topic): (usize, &&ClusterTopic)| (Reverse(weight(topic)), place);
+        let key = |(index, topic): (usize, &&ClusterTopic)| (Reverse(weight(topic)), index);
         let mut order = pace.map(matching.iter().enumerate(), key).await;
-        let order = beside(total, move || {
+        let order = offload(total, move || {
             order.sort_unstable();
             order
         });
-        matching = pace.map(order.await, |(_, place)| matching[place]).await;
+        matching = pace.map(order.await, |(_, index)| matching[index]).await;
     }
-    let from = match (wanted.after, wanted.weights) {
+    let from = match (requested.after, requested.weights) {
         (None, _) => 0,
         (Some(after), None) => matching.partition_point(|topic| &*topic.name <= after),
         // If that topic no longer exists, restart from the beginning.
         (Some(after), Some(_)) => {
-            let place = matching.iter().position(|topic| &*topic.name == after);
-            place.map_or(0, |place| place + 1)
+            let index = matching.iter().position(|topic| &*topic.name == after);
+            index.map_or(0, |index| index + 1)
         }
     };
-    let page = matching.iter().skip(from).take(wanted.limit);
+    let page = matching.iter().skip(from).take(requested.limit);
     let topics: Vec<ClusterTopic> = page.map(|topic| (*topic).clone()).collect();
     let near = match total {
         0 if !word.is_empty() && word.len() <= MAX_WORD => {
@@ -90,7 +90,7 @@ pub async fn list(shard: &Shard, caller: &Caller<'_>, wanted: TopicFilter<'_>) -
     };
     Page {
         total,
-        goes_on: from + topics.len() < total,
+        has_more: from + topics.len() < total,
         topics,
         near,
     }
@@ -105,7 +105,7 @@ async fn near(
     let mut near = BTreeSet::new();
     for topic in cluster.topics() {
         let changes = changes(word, &topic.name.to_ascii_lowercase());
-        if changes <= MOST_CHANGES.min(word.len() / 2)
+        if changes <= MAX_EDIT_DISTANCE.min(word.len() / 2)
             && caller.can(Operation::Describe, Resource::topic(&topic.name))
         {
             near.insert((changes, Arc::clone(&topic.name)));
@@ -121,15 +121,15 @@ async fn near(
 /// Returns the smallest Levenshtein distance between `word` and any prefix of `name`.
 fn changes(word: &str, name: &str) -> usize {
     let (word, name) = (word.as_bytes(), name.as_bytes());
-    let name = &name[..name.len().min(word.len() + MOST_CHANGES)];
+    let name = &name[..name.len().min(word.len() + MAX_EDIT_DISTANCE)];
     let mut row: Vec<usize> = (0..=name.len()).collect();
     for (at, letter) in word.iter().enumerate() {
         let mut diagonal = row[0];
         row[0] = at + 1;
-        for (place, other) in name.iter().enumerate() {
+        for (index, other) in name.iter().enumerate() {
             let exchanged = diagonal + usize::from(letter != other);
-            diagonal = row[place + 1];
-            row[place + 1] = exchanged.min(diagonal + 1).min(row[place] + 1);
+            diagonal = row[index + 1];
+            row[index + 1] = exchanged.min(diagonal + 1).min(row[index] + 1);
         }
     }
     row.into_iter().min().unwrap_or(0)

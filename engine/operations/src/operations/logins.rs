@@ -29,7 +29,7 @@ use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
 use millrace_shard::budget::{BudgetError, MemoryBudget};
 use millrace_shard::clock;
-use millrace_shard::notice::{Notice, Notified};
+use millrace_shard::notice::{Notified, Notify};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::access::jaas_users_of;
 use millrace_shard::shard::services::Service;
@@ -37,7 +37,7 @@ use millrace_wire::LOGIN_KEY_LEN;
 
 /// Delay after a failed login, because clients with an outdated password retry immediately and
 /// forever (KIP-306).
-pub const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+pub const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
 const _: () = assert!(
     SALT_LEN == NONCE_LEN,
@@ -48,7 +48,7 @@ const _: () = assert!(
 const NEW_TOKEN_WAIT: Duration = Duration::from_secs(2);
 
 /// Concurrent password checks per shard.
-const CHECKS_AT_A_TIME: usize = 1;
+const MAX_CONCURRENT_CHECKS: usize = 1;
 
 /// Maximum clients waiting for a password check. Further ones are disconnected.
 const MAX_WAITING_CHECKS: usize = 1_000;
@@ -72,10 +72,10 @@ pub struct Logins {
     checks: MemoryBudget,
     /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
-    keys_changed: Notice,
+    keys_changed: Notify,
     /// Created at the first login after a reload, if delegation tokens are enabled.
     delegation: RefCell<Option<DelegationVerifier>>,
-    metadata_changed: Notice,
+    metadata_changed: Notify,
     /// The parsed mapping rules for certificates outside Kafka listeners, until the next reload.
     mapping: RefCell<Option<PrincipalMapping>>,
     /// See [`super::is_secured`].
@@ -86,11 +86,11 @@ impl Default for Logins {
     fn default() -> Self {
         Self {
             passwords: OnceCell::new(),
-            checks: MemoryBudget::new(CHECKS_AT_A_TIME, MAX_WAITING_CHECKS),
+            checks: MemoryBudget::new(MAX_CONCURRENT_CHECKS, MAX_WAITING_CHECKS),
             tokens: RefCell::default(),
-            keys_changed: Notice::default(),
+            keys_changed: Notify::default(),
             delegation: RefCell::default(),
-            metadata_changed: Notice::default(),
+            metadata_changed: Notify::default(),
             mapping: RefCell::default(),
             is_secured: Cell::new(false),
         }
@@ -273,16 +273,16 @@ impl Logins {
         let progress = self.with_verifiers(shard, None, |by| {
             session.authenticate(now, message.expose(), [0; NONCE_LEN], by)
         })?;
-        let answer = match progress {
-            Progress::Answer(answer) => answer,
+        let response = match progress {
+            Progress::Response(response) => response,
             Progress::Check(check) => {
                 let checked = self.check(check).await.map_err(io::Error::other)?;
                 self.with_verifiers(shard, None, |by| session.password_checked(now, checked, by))?
             }
         };
-        match (answer.failure, session.principal()) {
-            (None, Some(user)) if answer.code == ErrorCode::None => Ok(user.clone()),
-            (failure, _) => Err(NoLogin::Refused(
+        match (response.failure, session.principal()) {
+            (None, Some(user)) if response.code == ErrorCode::None => Ok(user.clone()),
+            (failure, _) => Err(NoLogin::Rejected(
                 failure.unwrap_or(LoginFailure::UnknownUser),
             )),
         }
@@ -303,7 +303,7 @@ impl Logins {
 pub enum NoLogin {
     /// The credentials were rejected. The reason is for the log, not for the client.
     #[error(transparent)]
-    Refused(#[from] LoginFailure),
+    Rejected(#[from] LoginFailure),
     /// Too many passwords are being checked, or the system has no random bytes.
     #[error(transparent)]
     Unverified(#[from] io::Error),
@@ -378,8 +378,8 @@ fn jaas_users_on(listener: &KafkaListener) -> JaasUsers {
 /// clients.
 fn decoy(cluster: &Cluster) -> Decoy {
     let settings = cluster.configs(ConfigOwner::AllBrokers).iter();
-    let mut founding = settings.filter(|entry| entry.name == FOUNDING_SETTING);
-    let secret = founding
+    let mut founding_id = settings.filter(|entry| entry.name == FOUNDING_SETTING);
+    let secret = founding_id
         .next()
         .map_or_else(String::new, |entry| entry.value.clone());
     Decoy::new(&Secret::from(secret))

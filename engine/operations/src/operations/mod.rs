@@ -34,7 +34,7 @@
 //! Supporting modules: `bootstrap` creates users from files at startup, `secured` decides when clients
 //! may be served, `logins` authenticates
 //! clients, `as_text` serializes queries between brokers ([`crate::cluster_queries`]), `names` resolves
-//! topics, `owners` calls the shards that own partitions, and `rights` and `group_rights` authorize
+//! topics, `owners` calls the shards that own partitions, and `permissions` and `group_permissions` authorize
 //! callers. `decoding` applies schemas for `browse`.
 //!
 //! **Invariant:** every operation takes a [`Caller`] and no protocol type.
@@ -54,7 +54,7 @@ pub mod directories;
 pub mod disk;
 pub mod fetch;
 pub mod figures;
-mod group_rights;
+mod group_permissions;
 pub mod groups;
 pub mod layers;
 pub mod listing;
@@ -62,6 +62,7 @@ pub mod logins;
 pub mod names;
 pub mod open_transactions;
 pub mod owners;
+mod permissions;
 pub mod pins;
 pub mod produce;
 pub mod producers;
@@ -71,7 +72,6 @@ pub mod queues;
 pub mod quotas;
 pub mod readers;
 pub mod records;
-mod rights;
 pub mod rules;
 mod secured;
 pub mod settings;
@@ -88,12 +88,12 @@ pub mod topics;
 pub mod transactions;
 pub mod users;
 
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterRequest;
 use millrace_shard::shard::Shard;
 
 pub use caller::{Caller, CallerIdentity, Protocol};
-pub use rights::Rights;
+pub use permissions::Permissions;
 pub use secured::{awaited_security, is_secured, until_secured};
 
 /// Whether a change is applied or only validated.
@@ -117,9 +117,9 @@ impl Intent {
 }
 
 /// Applies or validates a metadata change.
-async fn change(shard: &Shard, request: ClusterRequest, intent: Intent) -> Result<(), Refusal> {
+async fn change(shard: &Shard, request: ClusterRequest, intent: Intent) -> Result<(), Rejection> {
     match intent {
-        Intent::Rehearse => shard.metadata().cluster().rehearse(request),
+        Intent::Rehearse => shard.metadata().cluster().dry_run(request),
         Intent::Make => shard.controller().request(request).await.map(drop),
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use millrace_model::{ErrorCode, LogId, PartitionId, TopicId, TopicName};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Cluster;
 pub use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -35,7 +35,7 @@ pub struct ResolvedTopic<Name = String> {
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the topic does not exist.
-pub fn find(shard: &Shard, topic_ref: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
+pub fn find(shard: &Shard, topic_ref: TopicRef<'_>) -> Result<ResolvedTopic, Rejection> {
     let cluster = shard.metadata().cluster();
     find_in(&cluster, topic_ref).map(|topic| ResolvedTopic {
         id: topic.id,
@@ -51,8 +51,8 @@ pub fn find(shard: &Shard, topic_ref: TopicRef<'_>) -> Result<ResolvedTopic, Ref
 pub fn find_in<'a>(
     cluster: &'a Cluster,
     topic_ref: TopicRef<'_>,
-) -> Result<ResolvedTopic<&'a str>, Refusal> {
-    let (topic, refusal) = match topic_ref {
+) -> Result<ResolvedTopic<&'a str>, Rejection> {
+    let (topic, rejection) = match topic_ref {
         TopicRef::Name(name) => (
             cluster.topic_named(name),
             ErrorCode::UnknownTopicOrPartition,
@@ -65,7 +65,7 @@ pub fn find_in<'a>(
             name: &topic.name,
             partitions: partition_count(topic),
         }),
-        None => Err(Refusal::new(refusal, "there is no such topic")),
+        None => Err(Rejection::new(rejection, "there is no such topic")),
     }
 }
 
@@ -78,7 +78,7 @@ pub fn find_for(
     caller: &Caller<'_>,
     operation: Operation,
     topic_ref: TopicRef<'_>,
-) -> Result<ResolvedTopic, Refusal> {
+) -> Result<ResolvedTopic, Rejection> {
     let found = find(shard, topic_ref);
     match (&found, topic_ref) {
         (Ok(known), _) => caller.may_with_topic(operation, known.id, &known.name)?,
@@ -98,8 +98,8 @@ pub fn may_use(
     caller: &Caller<'_>,
     operation: Operation,
     topic: TopicId,
-) -> Result<(), Refusal> {
-    if caller.rights.is_none() {
+) -> Result<(), Rejection> {
+    if caller.permissions.is_none() {
         return Ok(());
     }
     let cluster = shard.metadata().cluster();
@@ -112,27 +112,27 @@ pub fn may_use(
 /// Like [`may_use`], for a log ID that a client has sent.
 ///
 /// # Errors
-/// Those of [`may_use`] and [`refuse_companion`].
+/// Those of [`may_use`] and [`reject_companion`].
 pub fn may_use_log(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
     log: LogId,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     may_use(shard, caller, operation, log.topic)?;
-    refuse_companion(log)
+    reject_companion(log)
 }
 
 /// Hides companion logs from clients.
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_OR_PARTITION` if the log is a companion.
-pub fn refuse_companion(log: LogId) -> Result<(), Refusal> {
+pub fn reject_companion(log: LogId) -> Result<(), Rejection> {
     if log.companion_kind().is_none() {
         return Ok(());
     }
     let message = format!("partition {} does not exist", log.partition);
-    Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
+    Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message))
 }
 
 impl<Name: Display> ResolvedTopic<Name> {
@@ -140,12 +140,12 @@ impl<Name: Display> ResolvedTopic<Name> {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION` if the index is out of range.
-    pub fn partition(&self, index: i32) -> Result<LogId, Refusal> {
+    pub fn partition(&self, index: i32) -> Result<LogId, Rejection> {
         let partition = u32::try_from(index).ok();
         let partition = partition.filter(|index| *index < self.partitions);
         let Some(partition) = partition else {
             let message = format!("`{}` has {} partitions", self.name, self.partitions);
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         Ok(LogId {
             topic: self.id,

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{ListFilter, Request, Response};
@@ -18,7 +18,7 @@ const MAX_DESCRIBED: usize = 500;
 const MAX_TOPICS: usize = 5;
 
 /// Maximum concurrent requests to coordinators.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
 const OPEN_STATES: [&str; 4] = [
     "Ongoing",
@@ -67,7 +67,7 @@ pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     producers: &[i64],
-) -> Result<OpenTransactions, Refusal> {
+) -> Result<OpenTransactions, Rejection> {
     let filter = ListFilter::new(&OPEN_STATES.map(str::to_owned), producers, -1, None);
     let (filter, _) = filter.expect("only a pattern can be invalid");
     let listed = transactions::list(shard, caller, &filter).await?;
@@ -77,7 +77,7 @@ pub async fn list(
     while !listed.as_slice().is_empty() {
         let some = listed.by_ref().take(MAX_DESCRIBED);
         let describing = some.map(|it| describe(shard, caller, it.transactional_id));
-        let described = join::all(describing, AT_A_TIME).await;
+        let described = join::all(describing, MAX_CONCURRENCY).await;
         pace.steps(described.len()).await;
         open.add(described.into_iter().flatten().collect());
     }

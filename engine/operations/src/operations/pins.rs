@@ -2,7 +2,7 @@
 
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Command, NAMED_SETTINGS, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -19,7 +19,7 @@ pub async fn set(
     caller: &Caller<'_>,
     topic: TopicId,
     is_pinned: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     store(shard, topic, is_pinned).await?;
     let action = if is_pinned {
@@ -42,23 +42,23 @@ pub(super) async fn keep_assignment(shard: &Shard, topic: TopicId) {
     let is_pinned = shard.metadata().cluster().is_pinned(topic);
     if had_choice
         && !is_pinned
-        && let Err(refusal) = Box::pin(store(shard, topic, true)).await
+        && let Err(rejection) = Box::pin(store(shard, topic, true)).await
     {
         let topic = shard.metadata().name(topic);
-        millrace_log::warn!(%topic, %refusal, "cannot pin a manual assignment, so the balancer may change it; run `millctl cluster pin`");
+        millrace_log::warn!(%topic, refusal = %rejection, "cannot pin a manual assignment, so the balancer may change it; run `millctl cluster pin`");
     }
 }
 
-async fn store(shard: &Shard, topic: TopicId, is_pinned: bool) -> Result<(), Refusal> {
+async fn store(shard: &Shard, topic: TopicId, is_pinned: bool) -> Result<(), Rejection> {
     if shard.metadata().cluster().topic(topic).is_none() {
-        return Err(Refusal::new(
+        return Err(Rejection::new(
             ErrorCode::UnknownTopicId,
             format!("there is no topic {topic}"),
         ));
     }
     if shard.metadata().cluster().feature_level() < NAMED_SETTINGS {
         let message = format!("pins require millrace.version={NAMED_SETTINGS}");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
     shard
         .controller()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::batch::Header;
 use millrace_model::{BatchBuilder, BatchSpec, ErrorCode, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::partition::ValidationLevel;
@@ -39,7 +39,7 @@ pub async fn produce(
     caller: &Caller<'_>,
     log: LogId,
     record: &NewRecord,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     produce_batch(shard, caller, log, batch(record)?).await
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn produce_batch(
     caller: &Caller<'_>,
     log: LogId,
     batch: Bytes,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     let takes = records::admit_producer(shard, caller, log)?;
     shard.metadata().led(log)?;
     records::check_batch_len(batch.len(), takes.longest_batch)?;
@@ -57,33 +57,33 @@ pub(crate) async fn produce_batch(
     call_owner(shard, log, append).await
 }
 
-fn batch(record: &NewRecord) -> Result<Bytes, Refusal> {
+fn batch(record: &NewRecord) -> Result<Bytes, Rejection> {
     let headers = record.headers.iter().map(|(name, value)| Header {
         key: name.as_bytes(),
         value: value.as_deref(),
     });
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    let refuse = |error: millrace_model::batch::BuildError| {
-        Refusal::new(ErrorCode::MessageTooLarge, error.to_string())
+    let reject = |error: millrace_model::batch::BuildError| {
+        Rejection::new(ErrorCode::MessageTooLarge, error.to_string())
     };
     let mut builder = BatchBuilder::new();
     builder
         .append(key, value, headers, clock::timestamp())
-        .map_err(refuse)?;
-    let batch = builder.build(&BatchSpec::default()).map_err(refuse)?;
+        .map_err(reject)?;
+    let batch = builder.build(&BatchSpec::default()).map_err(reject)?;
     Ok(batch.into())
 }
 
-async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offset, Refusal> {
+async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offset, Rejection> {
     let partition = shard
         .partition(shard.metadata().log_for_producers(log))
         .await?;
     let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
-    let growth = checked.await.map_err(|refused| refused.refusal)?;
+    let growth = checked.await.map_err(|rejected| rejected.rejection)?;
     let too_late = async {
         sleep(TIMEOUT).await;
         let message = "not all replicas have the record yet; it may still be stored";
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+        Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
     or(log_io::append(&partition, &batch, growth), too_late).await
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_macros::boxed;
 use millrace_model::Timestamp;
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
@@ -13,7 +13,7 @@ use millrace_storage::ActiveProducer;
 
 use super::Caller;
 use super::owners::call_owners_unless;
-use super::records::{Questions, allowed};
+use super::records::{Queries, allowed};
 
 /// An idempotent producer of a partition.
 pub struct DescribedProducer {
@@ -32,15 +32,15 @@ pub struct DescribedProducer {
 pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    questions: Questions<()>,
-) -> Vec<Result<Vec<DescribedProducer>, Refusal>> {
-    let questions = allowed(shard, caller, Operation::Read, questions);
+    queries: Queries<()>,
+) -> Vec<Result<Vec<DescribedProducer>, Rejection>> {
+    let queries = allowed(shard, caller, Operation::Read, queries);
     let list = |shard: Rc<Shard>, log, ()| async move {
         let log = shard.metadata().log_for_producers(log);
         let replica = shard.in_sync_replica(log).await?;
         Ok(shard.spawn_catch_up(producers_of(replica)).await)
     };
-    call_owners_unless(shard, questions, list).await
+    call_owners_unless(shard, queries, list).await
 }
 
 async fn producers_of(replica: Rc<Partition>) -> Vec<DescribedProducer> {
@@ -50,7 +50,7 @@ async fn producers_of(replica: Rc<Partition>) -> Vec<DescribedProducer> {
             last_timestamp: last_timestamp(&replica, &producer).await,
             producer,
         });
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
     described
 }

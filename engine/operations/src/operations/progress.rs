@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt as _;
 use futures_lite::future::poll_once;
-use millrace_console::answers::Member;
+use millrace_console::responses::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
     AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
@@ -17,9 +17,9 @@ use millrace_groups::{
 };
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::partition::{Partition, time_of};
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::{Shard, partition_count};
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +108,7 @@ pub struct GroupSummary {
 /// # Errors
 /// The coordinators are not loaded yet.
 #[boxed]
-pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Refusal> {
+pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Rejection> {
     let (mut all, _) = without_ends(shard, caller).await?;
     find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
     Ok(all)
@@ -119,16 +119,16 @@ pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSumm
 pub(crate) async fn without_ends(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-) -> Result<(Vec<GroupSummary>, bool), Refusal> {
+) -> Result<(Vec<GroupSummary>, bool), Rejection> {
     let listed = match groups::call(shard, caller, Request::List).await {
         Response::Listed(listed) => listed,
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     let (mut all, mut pace) = (Vec::with_capacity(listed.len()), shard.pace());
     let mut room = MAX_UNREAD;
     for (at, group) in listed.into_iter().enumerate() {
         let known = match at < MAX_GROUPS {
-            true => look(shard, caller, &group.group).await.ok(),
+            true => fetch_progress(shard, caller, &group.group).await.ok(),
             false => None,
         };
         let mut known = known.unwrap_or_else(|| by_name(group));
@@ -149,8 +149,8 @@ pub async fn one(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
-) -> Result<GroupSummary, Refusal> {
-    let mut reading = look(shard, caller, group).await?;
+) -> Result<GroupSummary, Rejection> {
+    let mut reading = fetch_progress(shard, caller, group).await?;
     add_unread(shard, &mut reading, MAX_UNREAD).await;
     find_ends(shard, reading.places.iter_mut()).await;
     Ok(reading)
@@ -167,7 +167,7 @@ pub async fn set_offsets(
     caller: &Caller<'_>,
     group: String,
     offsets: Vec<(String, u32, u64)>,
-) -> Result<Vec<ErrorCode>, Refusal> {
+) -> Result<Vec<ErrorCode>, Rejection> {
     let offsets = offsets.into_iter();
     let offsets = offsets.map(|(topic, partition, offset)| AlterOffsets {
         topic,
@@ -188,7 +188,7 @@ pub async fn set_offsets(
     });
     match groups::call(shard, caller, commit).await {
         Response::Committed(codes) => Ok(codes),
-        other => Err(refusal(other)),
+        other => Err(rejection(other)),
     }
 }
 
@@ -197,10 +197,14 @@ pub async fn set_offsets(
 /// # Errors
 /// The group has members, the caller is not authorized, or another broker is the coordinator.
 #[boxed]
-pub async fn delete(shard: &Rc<Shard>, caller: &Caller<'_>, group: String) -> Result<(), Refusal> {
+pub async fn delete(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    group: String,
+) -> Result<(), Rejection> {
     match groups::call(shard, caller, Request::Delete { group }).await {
         Response::Done => Ok(()),
-        other => Err(refusal(other)),
+        other => Err(rejection(other)),
     }
 }
 
@@ -234,7 +238,7 @@ fn by_name(listed: ListedGroup) -> GroupSummary {
     }
 }
 
-fn to_summary(group: DescribedGroup, places: Vec<PartitionProgress>) -> GroupSummary {
+fn to_summary(group: DescribedGroup, partitions: Vec<PartitionProgress>) -> GroupSummary {
     let members = group.members.iter().map(|member| Member {
         member: member.member.clone(),
         client_id: member.client.id.clone(),
@@ -251,16 +255,16 @@ fn to_summary(group: DescribedGroup, places: Vec<PartitionProgress>) -> GroupSum
         protocol: group.protocol_type,
         assignor: group.protocol_name,
         epoch: group.epoch,
-        places,
+        places: partitions,
     }
 }
 
 /// Gets a group's description and committed offsets from its coordinator.
-async fn look(
+async fn fetch_progress(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
-) -> Result<GroupSummary, Refusal> {
+) -> Result<GroupSummary, Rejection> {
     let describe = Request::Describe {
         group: group.to_owned(),
         only: None,
@@ -269,9 +273,9 @@ async fn look(
         Response::Described(described) if described.state != GroupState::Dead => described,
         Response::Described(_) => {
             let message = format!("there is no group `{}`", group.escape_debug());
-            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+            return Err(Rejection::new(ErrorCode::GroupIdNotFound, message));
         }
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     if described.group_type == GroupType::Share {
         // A share group has no committed offsets.
@@ -286,10 +290,10 @@ async fn look(
     });
     let offsets = match groups::call(shard, caller, fetch).await {
         Response::Offsets(offsets) => offsets,
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     let items = offsets.len() + described.members.len();
-    Ok(beside(items, move || reading(described, offsets)).await)
+    Ok(offload(items, move || reading(described, offsets)).await)
 }
 
 /// Builds a group's entry, with every partition that has a committed offset or is assigned.
@@ -307,9 +311,9 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSum
         partitions.map(move |partition| (topic.clone(), partition))
     });
     let places: BTreeSet<(String, u32)> = committed.keys().cloned().chain(read).collect();
-    let places = places.into_iter().map(|place| {
-        let committed = committed.get(&place).copied();
-        PartitionProgress::new(place.0, place.1, committed)
+    let places = places.into_iter().map(|progress| {
+        let committed = committed.get(&progress).copied();
+        PartitionProgress::new(progress.0, progress.1, committed)
     });
     let places = places.collect();
     to_summary(described, places)
@@ -346,16 +350,16 @@ async fn add_unread(shard: &Shard, group: &mut GroupSummary, room: usize) -> usi
 /// Fills in the end offset and next timestamp of the partitions on this broker. Opens their logs.
 pub(crate) async fn find_ends<'a>(
     shard: &Rc<Shard>,
-    places: impl Iterator<Item = &'a mut PartitionProgress>,
+    partitions: impl Iterator<Item = &'a mut PartitionProgress>,
 ) {
-    let (mut requested, mut questions) = (Vec::new(), Vec::new());
+    let (mut requested, mut queries) = (Vec::new(), Vec::new());
     let reads = Arc::new(AtomicUsize::new(0));
     let mut pace = shard.pace();
-    for place in places {
+    for progress in partitions {
         pace.step().await;
-        if let Some(log) = log_of(shard, place) {
-            questions.push((log, (place.committed, Arc::clone(&reads))));
-            requested.push(place);
+        if let Some(log) = log_of(shard, progress) {
+            queries.push((log, (progress.committed, Arc::clone(&reads))));
+            requested.push(progress);
         }
     }
     let deadline = millrace_runtime::now() + REMOTE_WAIT;
@@ -382,21 +386,21 @@ pub(crate) async fn find_ends<'a>(
         };
         Ok((end, next_at, range))
     };
-    let answers = call_owners(shard, questions, end).boxed_local().await;
-    for (place, answer) in requested.into_iter().zip(answers) {
-        if let Ok((end, next_at, range)) = answer {
-            (place.end, place.next_at, place.log) = (Some(end), next_at, Some(range));
+    let responses = call_owners(shard, queries, end).boxed_local().await;
+    for (progress, response) in requested.into_iter().zip(responses) {
+        if let Ok((end, next_at, range)) = response {
+            (progress.end, progress.next_at, progress.log) = (Some(end), next_at, Some(range));
         }
     }
 }
 
 /// Returns the partition's log id, if the partition still exists.
-pub(crate) fn log_of(shard: &Shard, place: &PartitionProgress) -> Option<LogId> {
+pub(crate) fn log_of(shard: &Shard, partition: &PartitionProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(&place.topic)?;
-    (place.partition < partition_count(topic)).then_some(LogId {
+    let topic = cluster.topic_named(&partition.topic)?;
+    (partition.partition < partition_count(topic)).then_some(LogId {
         topic: topic.id,
-        partition: PartitionId(place.partition),
+        partition: PartitionId(partition.partition),
     })
 }
 
@@ -426,12 +430,12 @@ async fn time_at(
     block.ok().flatten().map(|block| block.max_timestamp)
 }
 
-pub(crate) fn refusal(response: Response) -> Refusal {
+pub(crate) fn rejection(response: Response) -> Rejection {
     match response {
         Response::Failed(Failure { code, message }) => {
-            Refusal::new(code, message.unwrap_or_else(|| code.name().to_owned()))
+            Rejection::new(code, message.unwrap_or_else(|| code.name().to_owned()))
         }
-        _ => Refusal::new(
+        _ => Rejection::new(
             ErrorCode::UnknownServerError,
             "unexpected response from the coordinator",
         ),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{NamedKind, NamedOwner, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::refusal::wire_error;
@@ -27,7 +27,7 @@ pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
-) -> Result<Vec<QueuePartition>, Refusal> {
+) -> Result<Vec<QueuePartition>, Rejection> {
     let offsets = share_groups::offsets(shard, caller, group, None).await?;
     Ok(shard.pace().map(offsets, partition).await)
 }
@@ -35,7 +35,7 @@ pub async fn describe(
 fn partition(offset: ShareOffset) -> QueuePartition {
     let no_state = || {
         let message = "the group's state is being initialized, or was lost; after a loss, the next fetch restarts at the first record";
-        Refusal::new(ErrorCode::OffsetNotAvailable, message)
+        Rejection::new(ErrorCode::OffsetNotAvailable, message)
     };
     let statistics = offset
         .statistics
@@ -77,7 +77,7 @@ pub fn overrides(
     shard: &Shard,
     caller: &Caller<'_>,
     group: &str,
-) -> Result<BTreeMap<String, String>, Refusal> {
+) -> Result<BTreeMap<String, String>, Rejection> {
     caller.may(Operation::DescribeConfigs, Resource::group(group))?;
     Ok(settings(shard, group).own())
 }
@@ -93,7 +93,7 @@ pub async fn reset(
     topic: &str,
     starts: impl Iterator<Item = (u32, Position)>,
     intent: Intent,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Read, Resource::group(group))?;
     caller.may(Operation::Read, Resource::topic(topic))?;
     let count = topics::describe(shard, caller, topic)?.partitions.len();
@@ -101,7 +101,7 @@ pub async fn reset(
     for (partition, position) in starts {
         if offsets.len().max(partition as usize) >= count {
             let message = format!("the last partition of `{topic}` is {}", count - 1);
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         let start = match position {
             Position::Earliest => StartOffset::Earliest,
@@ -109,7 +109,7 @@ pub async fn reset(
             Position::Since(time) => StartOffset::Timestamp(time),
             Position::At(offset) => StartOffset::Offset(offset),
             _ => {
-                return Err(Refusal::new(
+                return Err(Rejection::new(
                     ErrorCode::InvalidRequest,
                     "invalid start position",
                 ));

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use millrace_model::LogId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
@@ -24,7 +24,7 @@ pub async fn fetch(
     session: &ShareSession,
     limits: FetchLimits,
     stop: impl Future<Output = ()>,
-) -> Result<Delivery, Refusal> {
+) -> Result<Delivery, Rejection> {
     caller.may(Operation::Read, Resource::group(session.group()))?;
     let authorize = |log| admit(shard, caller, log);
     let delivery = collect(shard, session, limits, &authorize, pin!(stop)).await;
@@ -42,7 +42,7 @@ pub async fn acknowledge(
     caller: &Caller<'_>,
     session: &ShareSession,
     mut partitions: Vec<(LogId, Vec<Acknowledgement>)>,
-) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+) -> Result<Vec<Result<(), Rejection>>, Rejection> {
     caller.may(Operation::Read, Resource::group(session.group()))?;
     let mut results = Vec::with_capacity(partitions.len());
     partitions.retain(|(log, _)| results.push_mut(admit(shard, caller, *log)).is_ok());
@@ -53,7 +53,7 @@ pub async fn acknowledge(
     Ok(results)
 }
 
-fn admit(shard: &Shard, caller: &Caller<'_>, log: LogId) -> Result<(), Refusal> {
+fn admit(shard: &Shard, caller: &Caller<'_>, log: LogId) -> Result<(), Rejection> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
     shard.metadata().led(log).map(drop)
 }

@@ -1,7 +1,7 @@
 //! Lists and changes the quotas of users, client ids and addresses.
 
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, ClusterRequest, Operation, QuotaChange, QuotaEntity, QuotaValue,
 };
@@ -20,7 +20,7 @@ pub fn find(
     shard: &Shard,
     caller: &Caller<'_>,
     filter: &QuotaFilter,
-) -> Result<Vec<(QuotaEntity, Vec<QuotaValue>)>, Refusal> {
+) -> Result<Vec<(QuotaEntity, Vec<QuotaValue>)>, Rejection> {
     caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let found = cluster
@@ -43,7 +43,7 @@ pub async fn alter(
     entity: QuotaEntity,
     changes: Vec<QuotaChange>,
     intent: Intent,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::AlterConfigs, Resource::CLUSTER)?;
     let has_quotas = shard.metadata().cluster().feature_level() >= ACCESS_CONTROL;
     if !has_quotas {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_model::{LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
@@ -47,7 +47,7 @@ impl ReadSource {
     ///
     /// # Errors
     /// The partition does not exist, or must be read from another broker.
-    pub fn check(self, shard: &Shard, log: LogId) -> Result<(), Refusal> {
+    pub fn check(self, shard: &Shard, log: LogId) -> Result<(), Rejection> {
         match self {
             Self::Leader => shard.metadata().led(log).map(drop),
             Self::InSync => shard.metadata().in_sync(log),
@@ -59,7 +59,7 @@ impl ReadSource {
     ///
     /// # Errors
     /// The same as [`Self::check`], or the log cannot be opened.
-    pub async fn replica(self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn replica(self, shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Rejection> {
         match self {
             Self::Leader => shard.partition(log).await,
             Self::InSync => shard.in_sync_replica(log).await,

@@ -12,7 +12,7 @@ use millrace_macros::boxed;
 use millrace_model::{
     ErrorCode, LeaderEpoch, LogId, Offset, ProducerId, ShardId, Timestamp, TopicSettings,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_runtime::Sleep;
 use millrace_security::rules::Resource;
@@ -31,7 +31,7 @@ use crate::log_io::refresh_offsets;
 const SEARCH_READ_LEN: usize = 256 << 10;
 
 /// Per-partition queries. An entry that is already an error becomes that partition's result.
-pub type Questions<Q> = Vec<Result<(LogId, Q), Refusal>>;
+pub type Queries<Q> = Vec<Result<(LogId, Q), Rejection>>;
 
 /// The position to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,9 +75,9 @@ pub async fn find_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     isolation: Isolation,
-    questions: Questions<(Position, Option<LeaderEpoch>)>,
-) -> Vec<Result<Option<FoundOffset>, Refusal>> {
-    find_offsets_within(shard, caller, isolation, questions, None).await
+    queries: Queries<(Position, Option<LeaderEpoch>)>,
+) -> Vec<Result<Option<FoundOffset>, Rejection>> {
+    find_offsets_within(shard, caller, isolation, queries, None).await
 }
 
 /// Like [`find_offsets`], with a `timeout` for the object store that overrides the broker's.
@@ -89,12 +89,12 @@ pub async fn find_offsets_within(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     isolation: Isolation,
-    questions: Questions<(Position, Option<LeaderEpoch>)>,
+    queries: Queries<(Position, Option<LeaderEpoch>)>,
     timeout: Option<Duration>,
-) -> Vec<Result<Option<FoundOffset>, Refusal>> {
+) -> Vec<Result<Option<FoundOffset>, Rejection>> {
     let deadline = millrace_runtime::now()
         + timeout.unwrap_or_else(|| shard.tier_settings().list_offsets_timeout);
-    let questions = allowed(shard, caller, Operation::Describe, questions);
+    let queries = allowed(shard, caller, Operation::Describe, queries);
     let find = move |shard: Rc<Shard>, log, (position, epoch)| async move {
         let partition = led(&shard, log, epoch).await?;
         let found = within_deadline(
@@ -109,7 +109,7 @@ pub async fn find_offsets_within(
             leader_epoch: epoch_at(&partition, offset),
         }))
     };
-    call_owners_unless(shard, questions, find).await
+    call_owners_unless(shard, queries, find).await
 }
 
 /// Like [`locate`], but fails instead of waiting for a stalled disk, because the request may also
@@ -119,7 +119,7 @@ async fn locate_unless_stalled(
     partition: &Rc<Partition>,
     position: Position,
     isolation: Isolation,
-) -> Result<Option<(Offset, Timestamp)>, Refusal> {
+) -> Result<Option<(Offset, Timestamp)>, Rejection> {
     let owned = Rc::clone(partition);
     let locating = async move { locate(&owned, position, isolation).await };
     if !matches!(position, Position::Since(_) | Position::LargestTimestamp) {
@@ -128,15 +128,15 @@ async fn locate_unless_stalled(
     let found = shard
         .unless_stalled(partition, locating.boxed_local())
         .await;
-    found.unwrap_or_else(|| Err(partition.directory().refusal("does not respond")))
+    found.unwrap_or_else(|| Err(partition.directory().rejection("does not respond")))
 }
 
 /// Ends `work` at the deadline if the partition has remote records.
 pub(super) async fn within_deadline<T>(
     partition: &Partition,
     deadline: Instant,
-    work: impl Future<Output = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, Rejection>>,
+) -> Result<T, Rejection> {
     let late = async {
         match partition.reads_remotely(partition.log_start()) {
             true => Sleep::until(deadline).await,
@@ -146,7 +146,7 @@ pub(super) async fn within_deadline<T>(
             "{}: remote storage did not respond in time",
             partition.name()
         );
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+        Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
     or(work, late).await
 }
@@ -161,11 +161,11 @@ pub(super) async fn within_deadline<T>(
 pub async fn find_ends_of_epochs(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    questions: Questions<(LeaderEpoch, Option<LeaderEpoch>)>,
-) -> Vec<Result<Option<(LeaderEpoch, Offset)>, Refusal>> {
-    let questions = match caller.can(Operation::ClusterAction, Resource::CLUSTER) {
-        true => questions,
-        false => allowed(shard, caller, Operation::Describe, questions),
+    queries: Queries<(LeaderEpoch, Option<LeaderEpoch>)>,
+) -> Vec<Result<Option<(LeaderEpoch, Offset)>, Rejection>> {
+    let queries = match caller.can(Operation::ClusterAction, Resource::CLUSTER) {
+        true => queries,
+        false => allowed(shard, caller, Operation::Describe, queries),
     };
     let find = |shard: Rc<Shard>, log, (requested, epoch): (LeaderEpoch, _)| async move {
         let partition = led(&shard, log, epoch).await?;
@@ -179,7 +179,7 @@ pub async fn find_ends_of_epochs(
             std::cmp::Ordering::Less => Some(partition.end_offset_for_client_epoch(requested)),
         })
     };
-    call_owners_unless(shard, questions, find).await
+    call_owners_unless(shard, queries, find).await
 }
 
 /// Deletes the records before an offset, or all committed records. Returns the new log start
@@ -192,11 +192,11 @@ pub async fn find_ends_of_epochs(
 pub async fn delete_before(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    questions: Questions<Option<Offset>>,
-) -> Vec<Result<FoundOffset, Refusal>> {
-    let questions = allowed(shard, caller, Operation::Delete, questions);
-    let questions = questions.into_iter().map(|question| {
-        let (log, before) = question?;
+    queries: Queries<Option<Offset>>,
+) -> Vec<Result<FoundOffset, Rejection>> {
+    let queries = allowed(shard, caller, Operation::Delete, queries);
+    let queries = queries.into_iter().map(|query| {
+        let (log, before) = query?;
         shard.metadata().check_writable(log)?;
         Ok((log, before))
     });
@@ -209,7 +209,7 @@ pub async fn delete_before(
             leader_epoch: epoch_at(&partition, log_start),
         })
     };
-    call_owners_unless(shard, questions.collect(), delete).await
+    call_owners_unless(shard, queries.collect(), delete).await
 }
 
 /// Replaces the queries that the caller is not authorized for with errors.
@@ -217,14 +217,14 @@ pub(super) fn allowed<Q>(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
-    questions: Questions<Q>,
-) -> Questions<Q> {
-    let question = |question: Result<(LogId, Q), Refusal>| {
-        let (log, question) = question?;
+    queries: Queries<Q>,
+) -> Queries<Q> {
+    let query = |query: Result<(LogId, Q), Rejection>| {
+        let (log, query) = query?;
         names::may_use_log(shard, caller, operation, log)?;
-        Ok((log, question))
+        Ok((log, query))
     };
-    questions.into_iter().map(question).collect()
+    queries.into_iter().map(query).collect()
 }
 
 /// The settings and limits that apply to a partition's producers.
@@ -244,7 +244,7 @@ pub fn admit_producer(
     shard: &Shard,
     caller: &Caller<'_>,
     log: LogId,
-) -> Result<ProduceSettings, Refusal> {
+) -> Result<ProduceSettings, Rejection> {
     names::may_use_log(shard, caller, Operation::Write, log)?;
     let settings = shard.metadata().settings_for_producers(log)?;
     Ok(ProduceSettings {
@@ -261,12 +261,12 @@ pub fn admit_producer(
 ///
 /// # Errors
 /// `MESSAGE_TOO_LARGE` if the batch exceeds the limit.
-pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
+pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Rejection> {
     if len <= longest {
         return Ok(());
     }
     let message = format!("the batch has {len} bytes, max.message.bytes allows {longest}");
-    Err(Refusal::new(ErrorCode::MessageTooLarge, message))
+    Err(Rejection::new(ErrorCode::MessageTooLarge, message))
 }
 
 /// Allocates a new, unique id for an idempotent producer.
@@ -274,7 +274,7 @@ pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Refusal> {
 /// # Errors
 /// The caller may not write to any topic, or the cluster cannot allocate ids now.
 #[boxed]
-pub async fn new_producer(shard: &Shard, caller: &Caller<'_>) -> Result<ProducerId, Refusal> {
+pub async fn new_producer(shard: &Shard, caller: &Caller<'_>) -> Result<ProducerId, Rejection> {
     // Write permission on any topic implies idempotent writes (KIP-679).
     if !caller.can_with_any(Operation::Write, ResourceType::Topic) {
         caller.may(Operation::IdempotentWrite, Resource::CLUSTER)?;
@@ -305,7 +305,7 @@ pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     log: LogId,
-) -> Result<PartitionStatus, Refusal> {
+) -> Result<PartitionStatus, Rejection> {
     names::may_use_log(shard, caller, Operation::Describe, log)?;
     let describe = move |shard: Rc<Shard>| async move {
         let partition = shard.partition(log).await?;
@@ -329,14 +329,14 @@ async fn led(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: Option<LeaderEpoch>,
-) -> Result<Rc<Partition>, Refusal> {
+) -> Result<Rc<Partition>, Rejection> {
     let partition = shard.partition(log).await?;
     // The metadata may name this broker as leader before its log is ready.
     if !is_planted(Planted::EndOfFollowerTold) {
         partition.check_leads()?;
     }
     check_epoch(&partition, epoch)
-        .map_err(|code| Refusal::new(code, "the leader epoch is not the current one"))?;
+        .map_err(|code| Rejection::new(code, "the leader epoch is not the current one"))?;
     Ok(partition)
 }
 
@@ -371,9 +371,9 @@ pub async fn locate(
     partition: &Partition,
     position: Position,
     isolation: Isolation,
-) -> Result<Option<(Offset, Timestamp)>, Refusal> {
+) -> Result<Option<(Offset, Timestamp)>, Rejection> {
     let log = partition.log();
-    let refuse = |error: ReadError| Refusal::new(error.code(), error.to_string());
+    let reject = |error: ReadError| Rejection::new(error.code(), error.to_string());
     refresh_offsets(partition).await?;
     let at = |offset| (offset, Timestamp::NONE);
     let start = partition.log_start();
@@ -395,7 +395,7 @@ pub async fn locate(
         Position::At(offset) => Ok(Some((offset, Timestamp::NONE))),
         Position::Since(timestamp) => {
             let found = partition.find_timestamp(timestamp).await;
-            visible(partition, found.map_err(refuse)?, isolation)
+            visible(partition, found.map_err(reject)?, isolation)
         }
         Position::LargestTimestamp => find_largest_timestamp(partition, isolation).await,
     }
@@ -418,7 +418,7 @@ fn visible(
     partition: &Partition,
     found: Option<(Offset, Timestamp)>,
     isolation: Isolation,
-) -> Result<Option<(Offset, Timestamp)>, Refusal> {
+) -> Result<Option<(Offset, Timestamp)>, Rejection> {
     let end = match isolation {
         Isolation::Uncommitted => partition.high_watermark(),
         Isolation::Committed => partition.stable_end(),
@@ -436,10 +436,10 @@ fn visible(
 async fn find_largest_timestamp(
     partition: &Partition,
     isolation: Isolation,
-) -> Result<Option<(Offset, Timestamp)>, Refusal> {
-    let refuse = |error: ReadError| Refusal::new(error.code(), error.to_string());
+) -> Result<Option<(Offset, Timestamp)>, Rejection> {
+    let reject = |error: ReadError| Rejection::new(error.code(), error.to_string());
     let largest = partition.max_timestamp();
-    let found = partition.find_timestamp(largest).await.map_err(refuse)?;
+    let found = partition.find_timestamp(largest).await.map_err(reject)?;
     let found = visible(partition, found, isolation)?;
     if largest == Timestamp::NONE || found.is_some() {
         return Ok(found);
@@ -449,12 +449,12 @@ async fn find_largest_timestamp(
     let (mut from, end) = (partition.local_start(), isolation.end(partition));
     let mut largest = Box::pin(partition.largest_remote_timestamp())
         .await
-        .map_err(refuse)?;
+        .map_err(reject)?;
     while from < end {
         let runs = partition
             .read(from..end, SEARCH_READ_LEN, Access::Random)
             .await
-            .map_err(refuse)?
+            .map_err(reject)?
             .runs;
         let Some(last) = runs.last() else { break };
         from = last.next;
@@ -469,7 +469,7 @@ async fn find_largest_timestamp(
         let found = partition
             .find_timestamp(Timestamp(time))
             .await
-            .map_err(refuse)?;
+            .map_err(reject)?;
         range = match visible(partition, found, isolation)? {
             Some(found) if found.1.0 >= *range.end() => return Ok(Some(found)),
             Some(found) => best.insert(found).1.0 + 1..=*range.end(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millrace_macros::boxed;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, AclFilter, ClusterRequest, CommandResult, Operation, PatternType,
     ResourceType,
@@ -34,7 +34,7 @@ pub fn find(
     shard: &Shard,
     caller: &Caller<'_>,
     filter: &AclFilter,
-) -> Result<Vec<Arc<Acl>>, Refusal> {
+) -> Result<Vec<Arc<Acl>>, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let found = cluster.acls().filter(|acl| filter.matches(acl));
@@ -53,7 +53,7 @@ pub async fn exchange(
     caller: &Caller<'_>,
     remove: Vec<AclFilter>,
     add: Vec<Acl>,
-) -> Result<Vec<Vec<Acl>>, Refusal> {
+) -> Result<Vec<Vec<Acl>>, Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let nothing = vec![Vec::new(); remove.len()];
     if add.is_empty() {
@@ -74,7 +74,7 @@ pub async fn exchange(
         CommandResult::Done => nothing,
         _ => {
             let message = "unexpected response from the controller";
-            return Err(Refusal::new(ErrorCode::UnknownServerError, message));
+            return Err(Rejection::new(ErrorCode::UnknownServerError, message));
         }
     };
     for rule in added {
@@ -101,22 +101,22 @@ pub fn overrides_allow_everyone(shard: &Shard) -> bool {
 }
 
 /// Rejects new ACLs that this broker would not enforce, with the error code that Kafka uses.
-fn check_authorizer(shard: &Shard) -> Result<(), Refusal> {
+fn check_authorizer(shard: &Shard) -> Result<(), Rejection> {
     if shard.access().setup().accepts_acls() {
         return Ok(());
     }
     let message = format!("ACLs are not enforced because no authorizer is configured; {REMEDY}");
-    Err(Refusal::new(ErrorCode::SecurityDisabled, message))
+    Err(Rejection::new(ErrorCode::SecurityDisabled, message))
 }
 
 /// Rejects the removal of all ACLs if they are enforced only because they exist.
-fn check_remaining(shard: &Shard, remove: &[AclFilter]) -> Result<(), Refusal> {
+fn check_remaining(shard: &Shard, remove: &[AclFilter]) -> Result<(), Rejection> {
     let is_removed = |acl: &Arc<Acl>| remove.iter().any(|filter| filter.matches(acl));
     if shard.access().setup().needs_an_acl() && shard.metadata().cluster().acls().all(is_removed) {
         let message = format!(
             "removing the last ACL gives all admitted clients full access, because no authorizer is configured; {REMEDY}"
         );
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }
@@ -132,7 +132,7 @@ pub fn explain(
     subject: Subject<'_>,
     operation: Operation,
     with: Resource<'_>,
-) -> Result<Explanation, Refusal> {
+) -> Result<Explanation, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let rules = shard.access().rules_of(&cluster, &shard.config());

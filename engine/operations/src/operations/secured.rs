@@ -1,8 +1,8 @@
 //! Decides when a starting broker may serve clients.
 //!
 //! A broker is *secured* once it has joined its cluster and has the bootstrap user and the token
-//! issuer's keys, if these are configured. Before that, it would refuse valid credentials, and
-//! clients treat such a refusal as final.
+//! issuer's keys, if these are configured. Before that, it would reject valid credentials, and
+//! clients treat such a rejection as final.
 //!
 //! **Invariant:** a shard that is secured stays secured.
 

@@ -16,7 +16,7 @@ use millrace_model::{ErrorCode, TopicSettings};
 use millrace_replication::cluster::{
     ClusterRequest, Command, NAMED_SETTINGS, NamedKind, NamedOwner, Operation,
 };
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 use millrace_security::rules;
 use millrace_shard::shard::cordon::CORDONED_LOG_DIRS;
 use millrace_shard::shard::{Shard, check_changes, topic_settings_of};
@@ -77,7 +77,7 @@ impl<'a> Resource<'a> {
     }
 
     /// Returns the effective settings, including defaults.
-    pub fn in_force(&self) -> BTreeMap<String, String> {
+    pub fn effective(&self) -> BTreeMap<String, String> {
         match &self.subject {
             Subject::Topic(name) => {
                 let cluster = self.shard.metadata().cluster();
@@ -140,7 +140,7 @@ impl<'a> Resource<'a> {
         caller: &Caller<'_>,
         mut changes: Vec<Change>,
         intent: Intent,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         caller.may(Operation::AlterConfigs, self.subject.resource())?;
         let names: Vec<&str> = changes.iter().map(|(name, _)| name.as_str()).collect();
         let names = names.join(", ");
@@ -186,13 +186,13 @@ impl<'a> Resource<'a> {
     }
 
     /// Rejects a reset of an unknown setting, which is probably a typo.
-    fn check_resets(&self, changes: &[Change]) -> Result<(), Refusal> {
+    fn check_resets(&self, changes: &[Change]) -> Result<(), Rejection> {
         let mut resets = changes.iter().filter(|(_, value)| value.is_none());
         match resets.find(|(name, _)| !self.knows(name)) {
             None => Ok(()),
             Some((name, _)) => {
                 let message = format!("unknown topic setting `{name}`");
-                Err(Refusal::new(ErrorCode::InvalidConfig, message))
+                Err(Rejection::new(ErrorCode::InvalidConfig, message))
             }
         }
     }
@@ -203,7 +203,7 @@ impl<'a> Resource<'a> {
         caller: &Caller<'_>,
         owner: &NamedOwner,
         changes: Vec<Change>,
-    ) -> Result<Vec<Change>, Refusal> {
+    ) -> Result<Vec<Change>, Rejection> {
         let code = match owner.kind {
             NamedKind::Broker | NamedKind::ClientMetrics => ErrorCode::InvalidRequest,
             NamedKind::Group => ErrorCode::InvalidConfig,
@@ -212,7 +212,10 @@ impl<'a> Resource<'a> {
         let changes = changes.into_iter();
         let validated = changes.map(|(name, value)| {
             let Some(setting) = self.known(&name) else {
-                return Err(Refusal::new(code, format!("there is no setting `{name}`")));
+                return Err(Rejection::new(
+                    code,
+                    format!("there is no setting `{name}`"),
+                ));
             };
             let Some(value) = value else {
                 return Ok((name, None));
@@ -221,8 +224,8 @@ impl<'a> Resource<'a> {
             if name == CORDONED_LOG_DIRS {
                 legal = legal.and_then(|it| check_cordons(self.shard, owner, &it).map(|()| it));
             }
-            let value =
-                legal.map_err(|why| Refusal::new(code, format!("{name}={value}: {why}")))?;
+            let value = legal
+                .map_err(|reason| Rejection::new(code, format!("{name}={value}: {reason}")))?;
             Ok((name, Some(value)))
         });
         let validated: Vec<Change> = validated.collect::<Result<_, _>>()?;
@@ -246,10 +249,10 @@ impl<'a> Resource<'a> {
         &self,
         changes: &[Change],
         own: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let layers = Layers::of(self.shard);
         let broker = |name: &str| -> Option<u64> { layers.chain(name).first()?.value.parse().ok() };
-        let refuse = |message| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        let reject = |message| Err(Rejection::new(ErrorCode::InvalidConfig, message));
         for (name, set) in changes {
             let set: Option<u64> = set.as_ref().and_then(|value| value.parse().ok());
             let (Some((kind, what)), Some(set)) = (name.split_once('.'), set) else {
@@ -257,15 +260,15 @@ impl<'a> Resource<'a> {
             };
             let usual = broker(&format!("group.{kind}.{what}"));
             let what = what.trim_start_matches("num.");
-            let [least, most] = ["min", "max"].map(|end| format!("group.{kind}.{end}.{what}"));
+            let [min, max] = ["min", "max"].map(|end| format!("group.{kind}.{end}.{what}"));
             // The broker's default may be outside its own limits, so widen them to include it.
-            let from = broker(&least).map(|from| from.min(usual.unwrap_or(from)));
-            let to = broker(&most).map(|to| to.max(usual.unwrap_or(to)));
+            let from = broker(&min).map(|from| from.min(usual.unwrap_or(from)));
+            let to = broker(&max).map(|to| to.max(usual.unwrap_or(to)));
             if let Some(from) = from.filter(|from| set < *from) {
-                return refuse(format!("{name}={set}: must be at least {from} ({least})"));
+                return reject(format!("{name}={set}: must be at least {from} ({min})"));
             }
             if let Some(to) = to.filter(|to| set > *to) {
-                return refuse(format!("{name}={set}: must be at most {to} ({most})"));
+                return reject(format!("{name}={set}: must be at most {to} ({max})"));
             }
         }
         for kind in ["consumer", "share", "streams"] {
@@ -280,7 +283,7 @@ impl<'a> Resource<'a> {
                 && heartbeat >= session
                 && is_changed
             {
-                return refuse(format!(
+                return reject(format!(
                     "{kind}.heartbeat.interval.ms={heartbeat}: must be below {kind}.session.timeout.ms, which is {session}"
                 ));
             }
@@ -290,7 +293,7 @@ impl<'a> Resource<'a> {
 
     /// Raises the feature level for named settings if needed. This is automatic only for a single
     /// broker, where no older broker can be affected.
-    async fn allow_named(&self, intent: Intent) -> Result<(), Refusal> {
+    async fn allow_named(&self, intent: Intent) -> Result<(), Rejection> {
         let is_needed = {
             let cluster = self.shard.metadata().cluster();
             cluster.feature_level() < NAMED_SETTINGS && cluster.brokers().len() == 1

@@ -6,7 +6,7 @@ use std::rc::Rc;
 pub use millrace_groups::share::StartOffset;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, QUEUES};
 use millrace_security::rules::Resource;
 use millrace_shard::join;
@@ -27,7 +27,7 @@ pub struct ShareOffset {
     pub topic_id: Option<TopicId>,
     pub partition: u32,
     /// The leader's statistics, or `None` if the group has no state in the partition.
-    pub statistics: Result<Option<Statistics>, Refusal>,
+    pub statistics: Result<Option<Statistics>, Rejection>,
 }
 
 /// Returns the progress in the named partitions, or else in all partitions of the group whose topic
@@ -41,14 +41,14 @@ pub async fn offsets(
     caller: &Caller<'_>,
     group: &str,
     topics: Option<Vec<(String, Vec<u32>)>>,
-) -> Result<Vec<ShareOffset>, Refusal> {
+) -> Result<Vec<ShareOffset>, Rejection> {
     caller.may(Operation::Describe, Resource::group(group))?;
     let known = match partitions(shard, group).await {
-        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => BTreeSet::new(),
+        Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => BTreeSet::new(),
         known => known?,
     };
     let topics = topics.unwrap_or_else(|| visible(shard, caller, &known));
-    let (mut offsets, mut wanted, mut pace) = (Vec::new(), Vec::new(), shard.pace());
+    let (mut offsets, mut requested, mut pace) = (Vec::new(), Vec::new(), shard.pace());
     for (name, partitions) in topics {
         pace.step().await;
         let allowed = caller.may(Operation::Describe, Resource::topic(&name));
@@ -60,7 +60,7 @@ pub async fn offsets(
             let log = topic
                 .as_ref()
                 .and_then(|it| it.partition(partition.cast_signed()).ok());
-            wanted.extend(
+            requested.extend(
                 log.filter(|log| known.contains(log))
                     .map(|log| (offsets.len(), log)),
             );
@@ -72,12 +72,12 @@ pub async fn offsets(
             });
         }
     }
-    let messages = by_leader(shard, wanted, |(_, log)| *log).into_iter();
-    let calls = messages.map(|(leader, wanted)| async move {
+    let messages = by_leader(shard, requested, |(_, log)| *log).into_iter();
+    let calls = messages.map(|(leader, requested)| async move {
         let request =
-            PeerRequest::Statistics(wanted.iter().map(|(_, log)| (*log).into()).collect());
-        let results = call_leader(shard, leader, group, request, wanted.len()).await;
-        wanted.into_iter().zip(results)
+            PeerRequest::Statistics(requested.iter().map(|(_, log)| (*log).into()).collect());
+        let results = call_leader(shard, leader, group, request, requested.len()).await;
+        requested.into_iter().zip(results)
     });
     for ((index, _), statistics) in join::all(calls, MAX_MESSAGES).await.into_iter().flatten() {
         offsets[index].statistics = statistics;
@@ -96,7 +96,7 @@ pub async fn alter_offsets(
     caller: &Caller<'_>,
     group: &str,
     offsets: Vec<(String, u32, StartOffset)>,
-) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+) -> Result<Vec<Result<(), Rejection>>, Rejection> {
     caller.may(Operation::Read, Resource::group(group))?;
     let (mut starts, mut results, mut pace) = (BTreeMap::new(), Vec::new(), shard.pace());
     for (name, partition, start) in offsets {
@@ -128,7 +128,7 @@ pub async fn delete_offsets(
     caller: &Caller<'_>,
     group: &str,
     topics: Vec<String>,
-) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+) -> Result<Vec<Result<(), Rejection>>, Rejection> {
     caller.may(Operation::Delete, Resource::group(group))?;
     let (mut ids, mut results, mut pace) = (BTreeSet::new(), Vec::new(), shard.pace());
     for name in topics {
@@ -151,7 +151,7 @@ async fn change(
     caller: &Caller<'_>,
     group: &str,
     request: PeerRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (message, operation) = match request {
         PeerRequest::DeleteTopics(_) => ("share group offsets deleted", Operation::Delete),
         _ => ("share group offsets reset", Operation::Alter),
@@ -161,24 +161,24 @@ async fn change(
     if result
         .as_ref()
         .err()
-        .is_none_or(|refusal| refusal.code == ErrorCode::RequestTimedOut)
+        .is_none_or(|rejection| rejection.code == ErrorCode::RequestTimedOut)
     {
         caller.audit_change(message, operation, "group", group.escape_debug());
     }
     result.map(drop)
 }
 
-async fn partitions(shard: &Rc<Shard>, group: &str) -> Result<BTreeSet<LogId>, Refusal> {
+async fn partitions(shard: &Rc<Shard>, group: &str) -> Result<BTreeSet<LogId>, Rejection> {
     check_enabled(shard)?;
     let response = call_coordinator(shard, group, PeerRequest::ListPartitions).await?;
     Ok(response.partitions.into_iter().map(LogId::from).collect())
 }
 
 /// Below the feature level, no share group exists, and other brokers may not know the messages.
-fn check_enabled(shard: &Shard) -> Result<(), Refusal> {
+fn check_enabled(shard: &Shard) -> Result<(), Rejection> {
     match shard.metadata().cluster().feature_level() >= QUEUES {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(Rejection::new(
             ErrorCode::GroupIdNotFound,
             "the group does not exist",
         )),

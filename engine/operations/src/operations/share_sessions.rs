@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::Service;
 
@@ -21,12 +21,12 @@ pub struct ShareSessionPermit(Arc<AtomicU32>);
 impl ShareSessionPermit {
     /// # Errors
     /// `SHARE_SESSION_LIMIT_REACHED` if the broker has `group.share.max.share.sessions` sessions.
-    pub fn acquire(shard: &Shard, group: &str) -> Result<Self, Refusal> {
+    pub fn acquire(shard: &Shard, group: &str) -> Result<Self, Rejection> {
         let limit = shard.share_settings(group).max_share_sessions;
         let count = &shard.service::<ShareSessionCount>().0;
         match count.try_update(Relaxed, Relaxed, |open| (open < limit).then(|| open + 1)) {
             Ok(_) => Ok(Self(Arc::clone(count))),
-            Err(_) => Err(Refusal::new(
+            Err(_) => Err(Rejection::new(
                 ErrorCode::ShareSessionLimitReached,
                 format!("a broker allows {limit} share sessions (group.share.max.share.sessions)"),
             )),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_groups::share::{OffsetReset, ShareSettings};
 use millrace_model::{ErrorCode, TopicName};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, topic_settings_of};
@@ -22,7 +22,7 @@ pub(super) fn check(
     caller: &Caller<'_>,
     changes: &[Change],
     own: &BTreeMap<String, String>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let is_changed = |prefix| changes.iter().any(|(name, _)| name.starts_with(prefix));
     if let Some(value) = own.get(OFFSET_RESET)
         && is_changed(OFFSET_RESET)
@@ -54,34 +54,38 @@ fn check_dead_letter_topic(
     caller: &Caller<'_>,
     name: &str,
     settings: &ShareSettings,
-) -> Result<(), Refusal> {
-    let refuse = |why: &str| invalid(format!("errors.deadletterqueue.topic.name={name}: {why}"));
+) -> Result<(), Rejection> {
+    let reject = |reason: &str| {
+        invalid(format!(
+            "errors.deadletterqueue.topic.name={name}: {reason}"
+        ))
+    };
     if let Err(error) = TopicName::parse(name) {
-        return refuse(&error.to_string());
+        return reject(&error.to_string());
     }
     if name.starts_with("__") {
-        return refuse("must not start with two underscores");
+        return reject("must not start with two underscores");
     }
     let prefixes = Layers::of(shard).chain(PREFIX);
     let prefix = prefixes.first().map_or("", |layer| &layer.value);
     if !name.starts_with(prefix) {
-        return refuse(&format!("must start with `{prefix}` ({PREFIX})"));
+        return reject(&format!("must start with `{prefix}` ({PREFIX})"));
     }
     caller.may(Operation::Write, Resource::topic(name))?;
     match shard.metadata().cluster().topic_named(name) {
-        Some(topic) if topic.is_read_only() => refuse("the topic must not be read-only"),
+        Some(topic) if topic.is_read_only() => reject("the topic must not be read-only"),
         Some(topic) if topic_settings_of(shard, topic).cleanup_policy.compacts() => {
-            refuse("the topic must not be compacted, because compaction removes dead letters")
+            reject("the topic must not be compacted, because compaction removes dead letters")
         }
         Some(topic) if topic_settings_of(shard, topic).dead_letter_group_enable => Ok(()),
-        Some(_) => refuse("set errors.deadletterqueue.group.enable=true on the topic first"),
+        Some(_) => reject("set errors.deadletterqueue.group.enable=true on the topic first"),
         None if settings.dead_letter_auto_create => {
             caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
         }
-        None => refuse("create the topic first, with errors.deadletterqueue.group.enable=true"),
+        None => reject("create the topic first, with errors.deadletterqueue.group.enable=true"),
     }
 }
 
-fn invalid(message: String) -> Result<(), Refusal> {
-    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+fn invalid(message: String) -> Result<(), Rejection> {
+    Err(Rejection::new(ErrorCode::InvalidConfig, message))
 }

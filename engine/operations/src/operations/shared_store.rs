@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::inter_broker::{Text, TypedRequest, call_remote};
 
 /// Maximum concurrent queries, and the timeout of each.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Requests the ID of a broker's store, which is empty if the broker has no usable store.
@@ -32,20 +32,20 @@ impl TypedRequest for StoreIdRequest {
         TIMEOUT
     }
 
-    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Refusal>> {
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Rejection>> {
         Box::pin(async move {
             match shard.store_id().await {
                 Ok(id) => Ok(Text(id.to_string())),
-                Err(StoreError::Refused(_)) => Ok(Text(String::new())),
-                Err(StoreError::Unavailable(why)) => {
-                    Err(Refusal::new(ErrorCode::KafkaStorageError, why))
+                Err(StoreError::Rejected(_)) => Ok(Text(String::new())),
+                Err(StoreError::Unavailable(reason)) => {
+                    Err(Rejection::new(ErrorCode::KafkaStorageError, reason))
                 }
             }
         })
     }
 }
 
-/// Fails if this broker's store is refused, or an active broker has another one or none. Brokers
+/// Fails if this broker's store is rejected, or an active broker has another one or none. Brokers
 /// that do not respond in time are skipped.
 pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
     let own = shard.store_id().await?.to_string();
@@ -61,14 +61,14 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
         let response = call_remote(shard, broker, StoreIdRequest).await;
         matches!(response, Ok(Text(id)) if id != *own).then_some(broker)
     });
-    match join::all(queries, AT_A_TIME)
+    match join::all(queries, MAX_CONCURRENCY)
         .await
         .into_iter()
         .flatten()
         .next()
     {
         None => Ok(()),
-        Some(broker) => Err(StoreError::Refused(format!(
+        Some(broker) => Err(StoreError::Rejected(format!(
             "broker {broker} does not use the same store as broker {}; give every broker the same \
              remote.storage.url, and put a directory on a shared file system",
             shard.broker()

@@ -11,7 +11,7 @@ use millrace_latency::storage::{
 };
 use millrace_macros::boxed;
 use millrace_model::ShardId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::clock;
 use millrace_shard::partition::{BacklogCause, Directory, Partition, TierStatus};
 use millrace_shard::shard::Shard;
@@ -29,7 +29,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 /// # Errors
 /// A shard has stopped.
 #[boxed]
-pub async fn summary(shard: &Rc<Shard>) -> Result<StorageDocument, Refusal> {
+pub async fn summary(shard: &Rc<Shard>) -> Result<StorageDocument, Rejection> {
     describe(shard, &|_| false).await
 }
 
@@ -37,7 +37,7 @@ pub async fn summary(shard: &Rc<Shard>) -> Result<StorageDocument, Refusal> {
 pub(super) async fn describe(
     shard: &Rc<Shard>,
     may_describe: &dyn Fn(&str) -> bool,
-) -> Result<StorageDocument, Refusal> {
+) -> Result<StorageDocument, Rejection> {
     let mut parts = shard.on_all(of_shard).await.into_iter();
     let mut all = parts.next().expect("a broker has a shard")?;
     for part in parts {
@@ -106,9 +106,12 @@ fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
 
 fn stores(shard: &Shard) -> Vec<StoreEntry> {
     let entries = shard.store_statuses().into_iter().map(|it| {
-        let foreign = shard.store_refusal().filter(|_| it.name.is_none());
+        let foreign = shard.store_rejection().filter(|_| it.name.is_none());
         StoreEntry {
-            failure: it.refusal.or(foreign).or(it.failing_for.and(it.last_error)),
+            failure: it
+                .rejection
+                .or(foreign)
+                .or(it.failing_for.and(it.last_error)),
             source: it.name,
             url: it.url,
             puts: it.puts,
@@ -130,7 +133,7 @@ fn add_uploads(part: &mut StorageDocument, shard: &Shard, partition: &Partition)
     };
     let totals = &mut part.tiering;
     totals.remote_bytes += status.tier.bytes;
-    totals.refusing_partitions += u64::from(status.refuses_appends);
+    totals.refusing_partitions += u64::from(status.rejects_appends);
     if let Some(backlog) = backlog(shard, partition, &status) {
         totals.backlog_bytes += backlog.bytes;
         totals.backlog_age_ms = totals.backlog_age_ms.max(backlog.age_ms);

@@ -6,13 +6,13 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::batch::{BatchError, Header, RecordBatch};
 use millrace_model::{Decompressor, FRAME_HEADER_LEN, FrameHeader, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_shard::partition::Access;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::browse::{UNPACKED_LIMIT, refuse, unreadable};
+use super::browse::{UNPACKED_LIMIT, reject, unreadable};
 use super::owners::call_owner;
 use super::readers::ReadSource;
 use crate::log_io::refresh_offsets;
@@ -119,7 +119,11 @@ pub(crate) struct StoredPage {
 
 /// Reads a page from a partition that this broker leads, starting at the first existing offset that
 /// is not below `from`.
-pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<StoredPage, Refusal> {
+pub(crate) async fn read(
+    shard: &Rc<Shard>,
+    log: LogId,
+    from: u64,
+) -> Result<StoredPage, Rejection> {
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::Leader.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
@@ -141,7 +145,7 @@ pub(crate) async fn read(shard: &Rc<Shard>, log: LogId, from: u64) -> Result<Sto
                 .await
                 .map(|it| it.runs);
             let mut batches = Vec::new();
-            for run in runs.map_err(|error| refuse(&partition, &error))? {
+            for run in runs.map_err(|error| reject(&partition, &error))? {
                 for batch in run.batches() {
                     let frame = &run.as_bytes()[batch.start - FRAME_HEADER_LEN..];
                     let header = FrameHeader::parse(frame, log.checksum_seed()).ok();

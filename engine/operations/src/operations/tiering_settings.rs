@@ -6,7 +6,7 @@ use futures_lite::future::or;
 use millrace_model::{
     ErrorCode, TIERING_ACTIVATED, TIERING_ENABLE, TopicSettings, is_internal_topic,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterRequest, TIERED_STORAGE};
 use millrace_runtime::sleep;
 use millrace_shard::shard::tiering::document::StoreError;
@@ -21,7 +21,7 @@ pub(crate) fn check<'a>(
     topic: &str,
     names: impl Iterator<Item = &'a String>,
     after: &TopicSettings,
-) -> Result<Option<(String, String)>, Refusal> {
+) -> Result<Option<(String, String)>, Rejection> {
     let mut requests = false;
     for name in names {
         if TopicSettings::is_internal(name) {
@@ -48,11 +48,11 @@ pub(crate) fn check<'a>(
         )));
     }
     let activates = requests
-        && match obstacle(shard, topic, after) {
+        && match blocker(shard, topic, after) {
             None => true,
             // Tools that apply all of a topic's settings repeat a value from an earlier release.
             Some(_) if before.remote_storage_requested => false,
-            Some(why) => return Err(invalid(format!("{TIERING_ENABLE}=true: {why}"))),
+            Some(reason) => return Err(invalid(format!("{TIERING_ENABLE}=true: {reason}"))),
         };
     let checked = match activates {
         true => after.clone().with_tiering().check_tiering(),
@@ -67,8 +67,8 @@ pub(super) async fn raise_level(
     shard: &Shard,
     request: &ClusterRequest,
     intent: Intent,
-) -> Result<(), Refusal> {
-    refuse_foreign_store(shard).await?;
+) -> Result<(), Rejection> {
+    reject_foreign_store(shard).await?;
     if intent == Intent::Rehearse || shard.metadata().cluster().feature_level() >= TIERED_STORAGE {
         return Ok(());
     }
@@ -79,20 +79,22 @@ pub(super) async fn raise_level(
 
 /// Rejects a store that another cluster owns, or that not all brokers use. An unavailable store is
 /// accepted, and its owner is checked before uploads.
-async fn refuse_foreign_store(shard: &Shard) -> Result<(), Refusal> {
+async fn reject_foreign_store(shard: &Shard) -> Result<(), Rejection> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let late = async {
         sleep(TIMEOUT).await;
         Ok(())
     };
     match or(Box::pin(shared_store::check(shard)), late).await {
-        Err(StoreError::Refused(why)) => Err(invalid(format!("{TIERING_ENABLE}=true: {why}"))),
+        Err(StoreError::Rejected(reason)) => {
+            Err(invalid(format!("{TIERING_ENABLE}=true: {reason}")))
+        }
         _ => Ok(()),
     }
 }
 
 /// Returns the reason that a topic cannot be tiered.
-fn obstacle(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<String> {
+fn blocker(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<String> {
     if is_internal_topic(topic) || settings.remote_storage_source.is_some() {
         return Some("internal and read-only topics cannot be tiered".to_owned());
     }
@@ -103,13 +105,16 @@ fn obstacle(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<Stri
     }
     let cluster = shard.metadata().cluster();
     if cluster.feature_level() < TIERED_STORAGE
-        && let Err(refusal) = cluster.check_feature_level(TIERED_STORAGE)
+        && let Err(rejection) = cluster.check_feature_level(TIERED_STORAGE)
     {
-        return Some(refusal.message);
+        return Some(rejection.message);
     }
-    shard.store_statuses().into_iter().find_map(|it| it.refusal)
+    shard
+        .store_statuses()
+        .into_iter()
+        .find_map(|it| it.rejection)
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidConfig, message)
+fn invalid(message: impl Into<String>) -> Rejection {
+    Rejection::new(ErrorCode::InvalidConfig, message)
 }

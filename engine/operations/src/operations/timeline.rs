@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use millrace_macros::boxed;
 use millrace_model::{LogId, Offset, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_shard::join;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
-use super::browse::refuse;
+use super::browse::reject;
 use super::owners::call_owners;
 use super::readers::{Isolation, ReadSource};
 use super::records::within_deadline;
@@ -23,7 +23,7 @@ use crate::log_io::refresh_offsets;
 const REMOTE_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum concurrent remote lookups in a partition.
-const REMOTE_AT_A_TIME: usize = 16;
+const MAX_CONCURRENT_REMOTE: usize = 16;
 
 /// Returns the first offset at or after each timestamp, for every partition that this broker can
 /// read for the caller.
@@ -38,7 +38,7 @@ pub async fn of(
     let apart = apart.map(|(one, next)| next.0 - one.0).min().unwrap_or(0);
     let may_read = |log: &LogId| names::may_use(shard, caller, Operation::Read, log.topic).is_ok();
     let logs = logs.into_iter().filter(may_read);
-    let questions = logs.map(|log| (log, times.clone())).collect();
+    let queries = logs.map(|log| (log, times.clone())).collect();
     let find = move |shard: Rc<Shard>, log, times: Vec<Timestamp>| async move {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let finding = async move {
@@ -58,7 +58,7 @@ pub async fn of(
         };
         shard.spawn_catch_up(finding).await
     };
-    let found = call_owners(shard, questions, find).await;
+    let found = call_owners(shard, queries, find).await;
     found.into_iter().flatten().collect()
 }
 
@@ -68,7 +68,7 @@ async fn remote_offsets(
     partition: &Partition,
     times: &[Timestamp],
     apart: i64,
-) -> Result<Vec<u64>, Refusal> {
+) -> Result<Vec<u64>, Rejection> {
     refresh_offsets(partition).await?;
     if !partition.is_remote(partition.log_start()) {
         return Ok(Vec::new());
@@ -84,9 +84,9 @@ async fn remote_offsets(
         .take_while(|time| first_local.is_none_or(|it| **time <= it.max_timestamp));
     let lookups = remote.map(|time| partition.find_timestamp_within(*time, apart / 2));
     let (mut offsets, mut from) = (Vec::new(), Offset::ZERO);
-    for found in join::all(lookups, REMOTE_AT_A_TIME).await {
+    for found in join::all(lookups, MAX_CONCURRENT_REMOTE).await {
         let (found, end) = (
-            found.map_err(|error| refuse(partition, &error))?,
+            found.map_err(|error| reject(partition, &error))?,
             partition.readable_end(),
         );
         from = from.max(found.map_or(end, |(offset, _)| offset.min(end)));

@@ -3,7 +3,7 @@
 use millrace_controller::random_topic_id;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, TopicId, TopicSettings};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterRequest, ClusterTopic, Operation, QUEUES};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::dynamic::check_deletion;
@@ -62,7 +62,7 @@ pub struct CreatedTopic {
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
+pub fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Rejection> {
     caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
 }
 
@@ -77,19 +77,19 @@ pub async fn create(
     caller: &Caller<'_>,
     topic: NewTopic,
     intent: Intent,
-) -> Result<CreatedTopic, Refusal> {
+) -> Result<CreatedTopic, Rejection> {
     may_create(caller, &topic.name)?;
-    refuse_metadata(&topic.name)?;
+    reject_metadata(&topic.name)?;
     let settings = TopicSettings::resolve(&shard.metadata().defaults(), &topic.settings);
     let settings = settings.map_err(|error| {
-        let refusal = Refusal::new(ErrorCode::InvalidConfig, error.to_string());
-        name_first(shard, &topic.name, refusal)
+        let rejection = Rejection::new(ErrorCode::InvalidConfig, error.to_string());
+        name_first(shard, &topic.name, rejection)
     })?;
     let names = topic.settings.iter().map(|(name, _)| name);
     let activation = tiering_settings::check(shard, &topic.name, names, &settings)
-        .map_err(|refusal| name_first(shard, &topic.name, refusal))?;
+        .map_err(|rejection| name_first(shard, &topic.name, rejection))?;
     let id = random_topic_id()
-        .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+        .map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?;
     let (name, mut overrides) = (topic.name.clone(), topic.settings);
     overrides.extend(activation.clone());
     let is_manual = matches!(topic.placement, Placement::Chosen(_)) && shard.peers().is_some();
@@ -147,34 +147,34 @@ pub async fn create(
     })
 }
 
-/// Returns the error for the topic's name if there is one, otherwise `refusal`: name errors take
+/// Returns the error for the topic's name if there is one, otherwise `rejection`: name errors take
 /// precedence. If nothing else is wrong, the name is left to the quorum leader to check, because
 /// this shard's image may be stale.
-pub fn name_first(shard: &Shard, name: &str, refusal: Refusal) -> Refusal {
+pub fn name_first(shard: &Shard, name: &str, rejection: Rejection) -> Rejection {
     let cluster = shard.metadata().cluster();
-    let named = refuse_metadata(name).and_then(|()| cluster.check_new_name(name));
-    named.err().unwrap_or(refusal)
+    let named = reject_metadata(name).and_then(|()| cluster.check_new_name(name));
+    named.err().unwrap_or(rejection)
 }
 
-pub(crate) fn refuse_metadata(name: &str) -> Result<(), Refusal> {
+pub(crate) fn reject_metadata(name: &str) -> Result<(), Rejection> {
     if name != KAFKA_METADATA {
         return Ok(());
     }
     let message = format!("`{KAFKA_METADATA}` is reserved for Kafka's metadata log");
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Returns a topic from this shard's metadata image.
 ///
 /// # Errors
 /// The topic does not exist, or the caller may not describe it.
-pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<ClusterTopic, Refusal> {
+pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<ClusterTopic, Rejection> {
     caller.may(Operation::Describe, Resource::topic(name))?;
     let cluster = shard.metadata().cluster();
     let known = cluster.topic_named(name).cloned();
     known.ok_or_else(|| {
         let message = format!("topic `{name}` does not exist");
-        Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
+        Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
     })
 }
 
@@ -192,7 +192,7 @@ pub async fn grow(
     total: u32,
     assignments: Option<Vec<Vec<BrokerId>>>,
     intent: Intent,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::topic(name))?;
     let is_manual = assignments.is_some() && shard.peers().is_some();
     let request = ClusterRequest::CreatePartitions {
@@ -226,7 +226,7 @@ pub async fn delete(
     shard: &Shard,
     caller: &Caller<'_>,
     topic: TopicRef<'_>,
-) -> Result<(String, TopicId), Refusal> {
+) -> Result<(String, TopicId), Rejection> {
     let name = match topic {
         TopicRef::Name(name) => Ok(name.to_owned()),
         TopicRef::Id(_) => names::find(shard, topic).map(|known| known.name),
@@ -244,11 +244,11 @@ pub async fn delete(
     let request = ClusterRequest::DeleteTopic { name: name.clone() };
     let command = shard.metadata().cluster().plan(request)?;
     let id = names::find(shard, topic)?.id;
-    if let Err(mut refusal) = shard.controller().propose(command).await {
-        if is_by_name && refusal.code == ErrorCode::UnknownTopicId {
-            refusal.code = ErrorCode::UnknownTopicOrPartition;
+    if let Err(mut rejection) = shard.controller().propose(command).await {
+        if is_by_name && rejection.code == ErrorCode::UnknownTopicId {
+            rejection.code = ErrorCode::UnknownTopicOrPartition;
         }
-        return Err(refusal);
+        return Err(rejection);
     }
     caller.audit_change("topic deleted", Operation::Delete, "topic", &name);
     Ok((name, id))

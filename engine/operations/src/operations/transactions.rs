@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_transactions::{ListFilter, ListedTransaction, Request, Response};
 use millrace_wire::{MarkerToWrite, TransactionRequest, TransactionResponse};
 
@@ -24,7 +24,7 @@ pub async fn coordinator_of(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     id: &str,
-) -> Result<BrokerId, Refusal> {
+) -> Result<BrokerId, Rejection> {
     caller.may(Operation::Describe, Resource::transactional_id(id))?;
     Transactions::of(shard).coordinator_of(id).await
 }
@@ -37,8 +37,8 @@ pub async fn call_local(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request
         _ => Operation::Write,
     };
     let id = request.transactional_id().map(Resource::transactional_id);
-    if let Err(refusal) = id.map_or(Ok(()), |id| caller.may(operation, id)) {
-        return Response::Failed(refusal.code);
+    if let Err(rejection) = id.map_or(Ok(()), |id| caller.may(operation, id)) {
+        return Response::Failed(rejection.code);
     }
     let mut response = Transactions::of(shard).call_local(request).await;
     if let Response::Described(described) = &mut response {
@@ -57,7 +57,7 @@ pub async fn call(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: TransactionRequest,
-) -> Result<TransactionResponse, Refusal> {
+) -> Result<TransactionResponse, Rejection> {
     let needed = match &request {
         TransactionRequest::Begin { id, .. } | TransactionRequest::End { id, .. } => {
             Some((Operation::Write, id))
@@ -91,7 +91,7 @@ pub async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     filter: &ListFilter,
-) -> Result<Vec<ListedTransaction>, Refusal> {
+) -> Result<Vec<ListedTransaction>, Rejection> {
     let listed = Transactions::of(shard).list(filter).await?;
     let known = |transaction| may_know(caller, &transaction).then_some(transaction);
     Ok(shard.pace().filter_map(listed, known).await)
@@ -108,12 +108,12 @@ pub async fn page(
     caller: &Caller<'_>,
     after: &str,
     limit: usize,
-) -> Result<Vec<ListedTransaction>, Refusal> {
+) -> Result<Vec<ListedTransaction>, Rejection> {
     let (mut after, mut pace) = (after.to_owned(), shard.pace());
     loop {
         let filter = ListFilter::page(&after, limit);
         let mut listed = Transactions::of(shard).list(&filter).await?;
-        let mut listed = beside(listed.len(), move || {
+        let mut listed = offload(listed.len(), move || {
             listed.sort_by(|one, other| one.transactional_id.cmp(&other.transactional_id));
             listed.truncate(limit);
             listed

@@ -6,7 +6,7 @@
 
 use millrace_macros::boxed;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     ACCESS_CONTROL, Acl, Cluster, ClusterRequest, Command, CredentialChange, Operation,
     PatternType, Permission, ResourceType, ScramMechanism, UserCredential,
@@ -30,7 +30,7 @@ pub struct Login {
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Login>, Refusal> {
+pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Login>, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let credentials = cluster.credentials(user).iter();
@@ -45,7 +45,7 @@ pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Logi
 ///
 /// # Errors
 /// The caller is not authorized.
-pub fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Refusal> {
+pub fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Rejection> {
     caller.may(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     Ok(cluster.users().map(|(name, _)| name.to_owned()).collect())
@@ -75,15 +75,15 @@ pub async fn create(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
-    passwords: Result<Vec<CredentialChange>, Refusal>,
+    passwords: Result<Vec<CredentialChange>, Rejection>,
     role: Role,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let passwords = passwords?;
     let exists = !shard.metadata().cluster().credentials(name).is_empty();
     if exists {
         let message = format!("user `{name}` already exists; change its password instead");
-        return Err(Refusal::new(ErrorCode::DuplicateResource, message));
+        return Err(Rejection::new(ErrorCode::DuplicateResource, message));
     }
     set(shard, caller, name, passwords, role).await
 }
@@ -97,7 +97,7 @@ pub(crate) async fn restore(
     caller: &Caller<'_>,
     name: &str,
     passwords: Vec<CredentialChange>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     set(shard, caller, name, passwords, Role::Administrator).await
 }
 
@@ -110,8 +110,8 @@ pub async fn change_password(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
-    passwords: Result<Vec<CredentialChange>, Refusal>,
-) -> Result<(), Refusal> {
+    passwords: Result<Vec<CredentialChange>, Rejection>,
+) -> Result<(), Rejection> {
     existing(shard, caller, name)?;
     alter(shard, caller, name, passwords?).await
 }
@@ -121,7 +121,7 @@ pub async fn change_password(
 /// # Errors
 /// The user does not exist or is the last one.
 #[boxed]
-pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Refusal> {
+pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Rejection> {
     let known = existing(shard, caller, name)?;
     let gone = known.into_iter().map(|mechanism| CredentialChange {
         mechanism,
@@ -135,14 +135,14 @@ fn existing(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
-) -> Result<Vec<ScramMechanism>, Refusal> {
+) -> Result<Vec<ScramMechanism>, Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let known = cluster.credentials(name).iter();
     let known: Vec<_> = known.map(|known| known.mechanism).collect();
     match known.is_empty() {
         false => Ok(known),
-        true => Err(Refusal::new(
+        true => Err(Rejection::new(
             ErrorCode::ResourceNotFound,
             format!("there is no user `{name}`"),
         )),
@@ -160,7 +160,7 @@ pub async fn alter(
     caller: &Caller<'_>,
     name: &str,
     changes: Vec<CredentialChange>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     match changes.iter().any(|change| change.credential.is_some()) {
         true => set(shard, caller, name, changes, Role::Ordinary).await,
@@ -175,14 +175,14 @@ async fn set(
     name: &str,
     changes: Vec<CredentialChange>,
     role: Role,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     check_deletions(&shard.metadata().cluster(), name, &changes)?;
     let required_logins = shard.access().requires_logins();
     let needs_acls = needs_acls(shard, name, role)?;
     allow_access_control(shard).await?;
     if needs_acls {
         // Add the ACLs first: a crash in between must not lock everyone out.
-        super::rules::exchange(shard, caller, Vec::new(), all_rights(shard, name)).await?;
+        super::rules::exchange(shard, caller, Vec::new(), all_permissions(shard, name)).await?;
     }
     store(shard, name, changes).await?;
     let message = "user credential changed";
@@ -206,7 +206,7 @@ async fn remove(
     caller: &Caller<'_>,
     name: &str,
     changes: Vec<CredentialChange>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let is_last = {
         let cluster = shard.metadata().cluster();
         check_deletions(&cluster, name, &changes)?;
@@ -222,7 +222,7 @@ async fn remove(
     Ok(())
 }
 
-async fn store(shard: &Shard, name: &str, changes: Vec<CredentialChange>) -> Result<(), Refusal> {
+async fn store(shard: &Shard, name: &str, changes: Vec<CredentialChange>) -> Result<(), Rejection> {
     let name = name.to_owned();
     let request = ClusterRequest::AlterUser { name, changes };
     change(shard, request, Intent::Make).await
@@ -232,7 +232,7 @@ async fn store(shard: &Shard, name: &str, changes: Vec<CredentialChange>) -> Res
 ///
 /// # Errors
 /// The user would be the only one who can log in, and could not grant access to others.
-fn needs_acls(shard: &Shard, name: &str, role: Role) -> Result<bool, Refusal> {
+fn needs_acls(shard: &Shard, name: &str, role: Role) -> Result<bool, Rejection> {
     let setup = shard.access().setup();
     match (role, setup.new_user()) {
         _ if is_super_user(shard, name) => Ok(false),
@@ -240,7 +240,7 @@ fn needs_acls(shard: &Shard, name: &str, role: Role) -> Result<bool, Refusal> {
         (Role::Administrator, _) => Ok(setup.accepts_acls()),
         (Role::Ordinary, NewUser::Ordinary) => Ok(false),
         (Role::Ordinary, NewUser::GetsAllPermissions) => Ok(true),
-        (Role::Ordinary, NewUser::MustBeSuperUser) => Err(Refusal::new(
+        (Role::Ordinary, NewUser::MustBeSuperUser) => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             format!(
                 "clients must authenticate once the first user exists, so it must be in super.users; `{name}` is not"
@@ -254,20 +254,20 @@ fn check_deletions(
     cluster: &Cluster,
     name: &str,
     changes: &[CredentialChange],
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let is_missing = |change: &&CredentialChange| {
         change.credential.is_none() && cluster.credential(name, change.mechanism).is_none()
     };
     match changes.iter().find(is_missing) {
         None => Ok(()),
-        Some(_) => Err(Refusal::new(
+        Some(_) => Err(Rejection::new(
             ErrorCode::ResourceNotFound,
             format!("user `{name}` has no password for this mechanism"),
         )),
     }
 }
 
-fn last_user(name: &str, reason: LastUser) -> Refusal {
+fn last_user(name: &str, reason: LastUser) -> Rejection {
     let consequence = match reason {
         LastUser::KeepsClusterClosed => {
             "deleting it gives all clients full access; set security = open to allow this"
@@ -275,11 +275,11 @@ fn last_user(name: &str, reason: LastUser) -> Refusal {
         LastUser::IsOnlyLogin => "no client could log in without it; create another user first",
     };
     let message = format!("`{name}` is the last user, and {consequence}");
-    Refusal::new(ErrorCode::InvalidRequest, message)
+    Rejection::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Returns ACLs that allow a user everything.
-fn all_rights(shard: &Shard, name: &str) -> Vec<Acl> {
+fn all_permissions(shard: &Shard, name: &str) -> Vec<Acl> {
     let user = Principal::user(name);
     let kinds = [
         (ResourceType::Cluster, Acl::CLUSTER),
@@ -306,19 +306,19 @@ fn all_rights(shard: &Shard, name: &str) -> Vec<Acl> {
 ///
 /// # Errors
 /// A broker of such a version is registered.
-pub(super) async fn allow_access_control(shard: &Shard) -> Result<(), Refusal> {
+pub(super) async fn allow_access_control(shard: &Shard) -> Result<(), Rejection> {
     {
         let cluster = shard.metadata().cluster();
         if cluster.feature_level() >= ACCESS_CONTROL {
             return Ok(());
         }
         let is_known = cluster.check_feature_level(ACCESS_CONTROL);
-        is_known.map_err(|refusal| {
+        is_known.map_err(|rejection| {
             let message = format!(
                 "users and access rules need feature level {ACCESS_CONTROL}, and {}",
-                refusal.message
+                rejection.message
             );
-            Refusal::new(ErrorCode::InvalidRequest, message)
+            Rejection::new(ErrorCode::InvalidRequest, message)
         })?;
     }
     let level = ACCESS_CONTROL;

@@ -15,7 +15,7 @@ use millrace_shard::pages::home_bytes::share;
 use millrace_shard::pages::{Frames, Run};
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::REDRIVE_EPOCH;
 use crate::log_io::{Source, aborted_in, headers, is_aborted, may_stall, try_read};
@@ -92,7 +92,7 @@ impl Batch {
             _ => usize::MAX,
         };
         let bytes = self.bytes().to_vec();
-        Box::pin(beside(items, move || work(&bytes))).await
+        Box::pin(offload(items, move || work(&bytes))).await
     }
 
     fn bytes(&self) -> &[u8] {
@@ -230,7 +230,7 @@ impl Chunks {
             .then(|| BatchSlice::of(batch.bytes(), offsets))
             .flatten();
         if slice.is_none() || is_last_part {
-            partition.count_out(&batch.frame);
+            partition.count_consumed(&batch.frame);
         }
         let (header, part) = match &slice {
             Some(slice) => (&slice.header[..], slice.records.clone()),

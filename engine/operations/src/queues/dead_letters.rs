@@ -15,7 +15,7 @@ use millrace_model::{
     ErrorCode, LogId, Offset, PartitionId, ProducerId, Sequence, ShardCount, ShardId,
 };
 use millrace_queues::DeadRange;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterRequest;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::clock;
@@ -66,16 +66,16 @@ pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
                 retry = Retry::default();
                 group.letter_failure.take();
             }
-            Err(refusal) => {
+            Err(rejection) => {
                 shard.metrics().count(Counter::ShareDeadLetterFailures);
                 let since = group
                     .letter_failure
                     .get()
                     .map_or_else(clock::timestamp, |(since, _)| since);
-                group.letter_failure.set(Some((since, refusal.code)));
+                group.letter_failure.set(Some((since, rejection.code)));
                 if retry.is_first() {
                     let partition = queue.partition().name();
-                    millrace_log::warn!(partition, group = ?group.name, %refusal, "dead letters cannot be written and will be retried");
+                    millrace_log::warn!(partition, group = ?group.name, refusal = %rejection, "dead letters cannot be written and will be retried");
                 }
                 retry.pause().await;
             }
@@ -90,7 +90,7 @@ async fn write(
     queue: &Queue,
     group: &Group,
     pending: &[DeadRange],
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let finish_below = |end: Offset| {
         queue.apply(shard, group, |state, _| {
             for DeadRange { offsets, .. } in pending {
@@ -181,9 +181,9 @@ async fn copy_records(
     shard: &Shard,
     queue: &Queue,
     mut letters: Letters,
-) -> Result<Letters, Refusal> {
+) -> Result<Letters, Rejection> {
     let (partition, mut time_slice) = (queue.partition(), millrace_net::TimeSlice::default());
-    let unreadable = |code| Refusal::new(code, "the original record cannot be read");
+    let unreadable = |code| Rejection::new(code, "the original record cannot be read");
     while let Some(from) = letters.next_offset() {
         if from < partition.log_start() {
             letters.add_without_records(partition.log_start(), Some(Omission::Deleted));
@@ -196,16 +196,16 @@ async fn copy_records(
         letters = batch
             .decode(move |bytes| letters.with_copies(bytes, end))
             .await;
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
     Ok(letters)
 }
 
-async fn create(shard: &Shard, name: &str) -> Result<(), Refusal> {
+async fn create(shard: &Shard, name: &str) -> Result<(), Rejection> {
     let id = random_topic_id();
     let request = ClusterRequest::CreateTopic {
         name: name.to_owned(),
-        id: id.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?,
+        id: id.map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?,
         partitions: shard.config().num_partitions.get(),
         replication: default_replication(shard),
         overrides: vec![(ENABLE.to_owned(), "true".to_owned())],
@@ -213,13 +213,13 @@ async fn create(shard: &Shard, name: &str) -> Result<(), Refusal> {
     };
     match shard.controller().request(request).await {
         Ok(_) => millrace_log::info!(topic = name, "dead-letter topic created"),
-        Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => {}
-        Err(refusal) => return Err(refusal),
+        Err(rejection) if rejection.code == ErrorCode::TopicAlreadyExists => {}
+        Err(rejection) => return Err(rejection),
     }
     Ok(())
 }
 
-fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Refusal> {
+fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Rejection> {
     let problem = match shard.metadata().cluster().topic_named(name) {
         Some(topic) if topic.id != source.topic => {
             let partition = PartitionId(source.partition.0 % partition_count(topic));
@@ -232,11 +232,11 @@ fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Refusal> {
         None => "does not exist",
     };
     let message = format!("the dead-letter topic `{name}` {problem}");
-    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+    Err(Rejection::new(ErrorCode::InvalidConfig, message))
 }
 
 /// Returns the last batch instead of appending if the sequence is not the next one.
-async fn send(shard: &Rc<Shard>, letters: LetterBatch) -> Result<Option<LastLetters>, Refusal> {
+async fn send(shard: &Rc<Shard>, letters: LetterBatch) -> Result<Option<LastLetters>, Rejection> {
     let log = letters.log;
     let leader = shard.metadata().partition(log)?.leader;
     let Some((leader, peers)) = leader.filter(|it| *it != shard.broker()).zip(shard.peers()) else {
@@ -253,8 +253,8 @@ async fn send(shard: &Rc<Shard>, letters: LetterBatch) -> Result<Option<LastLett
     let request = Request::AppendLetters(Box::new(letters));
     let response = match (peers.call(leader, owner, &request).await, request) {
         // The leader runs an earlier release.
-        (Err(refusal), Request::AppendLetters(letters))
-            if refusal.code == ErrorCode::InvalidRequest =>
+        (Err(rejection), Request::AppendLetters(letters))
+            if rejection.code == ErrorCode::InvalidRequest =>
         {
             let request = Request::DeadLetters(Box::new((log, letters.batch)));
             peers.call(leader, owner, &request).await

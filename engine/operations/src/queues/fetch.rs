@@ -11,7 +11,7 @@ use futures_lite::future::or;
 use millrace_model::{ErrorCode, LogId};
 use millrace_net::TimeSlice;
 use millrace_queues::{AcquireMode, AcquiredRange};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::budget::Permit;
 use millrace_shard::shard::Shard;
 
@@ -25,7 +25,7 @@ const MAX_RESPONSE: usize = 8 << 20;
 const MIN_RESERVED: usize = 1 << 20;
 
 /// A fetch may reserve the shard's free response memory divided by this.
-const RESPONSES_AT_A_TIME: usize = 4;
+const MAX_CONCURRENT_RESPONSES: usize = 4;
 
 /// Maximum partitions in one round. A fetch ends with the first round that yields records.
 const ROUND_PARTITIONS: usize = 128;
@@ -101,7 +101,7 @@ pub(crate) async fn collect(
     shard: &Rc<Shard>,
     session: &ShareSession,
     limits: FetchLimits,
-    authorize: &dyn Fn(LogId) -> Result<(), Refusal>,
+    authorize: &dyn Fn(LogId) -> Result<(), Rejection>,
     mut stop: Pin<&mut dyn Future<Output = ()>>,
 ) -> Delivery {
     let consumer = &session.0;
@@ -119,7 +119,7 @@ pub(crate) async fn collect(
     let (budget, mut time_slice) = (shard.responses(), TimeSlice::default());
     // After an error, the other ready partitions still get their turn.
     while !limits.is_exhausted() && delivery.memory.is_none() {
-        time_slice.go_on().await;
+        time_slice.proceed().await;
         let reserved = async {
             consumer.until_ready().await.then_some(())?;
             budget.acquire(MIN_RESERVED.min(budget.limit())).await.ok()
@@ -133,7 +133,7 @@ pub(crate) async fn collect(
         let Some(mut memory) = time_slice.awaiting(or(reserved, stopped)).await else {
             break;
         };
-        let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
+        let share = budget.limit().saturating_sub(budget.used()) / MAX_CONCURRENT_RESPONSES;
         let max_bytes = limits
             .max_bytes
             .min(share.clamp(MIN_RESERVED, MAX_RESPONSE));
@@ -149,10 +149,10 @@ pub(crate) async fn collect(
             .await;
         memory.resize(len);
         delivery.memory = (len > 0).then_some(memory);
-        consumer.pass_on(shard);
+        consumer.wake_next(shard);
     }
     consumer.end_fetch(fetch);
-    consumer.pass_on(shard);
+    consumer.wake_next(shard);
     delivery
 }
 
@@ -189,7 +189,7 @@ impl Delivery {
     async fn round(
         &mut self,
         limits: FetchLimits,
-        authorize: &dyn Fn(LogId) -> Result<(), Refusal>,
+        authorize: &dyn Fn(LogId) -> Result<(), Rejection>,
     ) -> usize {
         let shard = Rc::clone(&self.shard);
         let mut logs = self.consumer.next_round(ROUND_PARTITIONS);
@@ -235,7 +235,7 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let fetch = self.fetch;
         self.consumer.end_fetch(fetch);
-        self.consumer.pass_on(&self.shard);
+        self.consumer.wake_next(&self.shard);
         let unsent = self.partitions.iter().filter(|it| it.error.is_none());
         let logs = unsent.map(|it| it.log).chain(self.visiting.drain(..));
         self.consumer

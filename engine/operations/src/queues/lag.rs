@@ -13,7 +13,7 @@ use millrace_net::TimeSlice;
 use millrace_queues::HoleCounts;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
@@ -53,7 +53,7 @@ pub(super) struct Backlog {
     /// The isolation level to which the counts apply.
     read_committed: Cell<bool>,
     is_scanning: Cell<bool>,
-    scan_ended: Notice,
+    scan_ended: Notify,
 }
 
 impl Backlog {
@@ -135,7 +135,7 @@ async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
             &portion.holes,
             portion.len,
         );
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
 }
 

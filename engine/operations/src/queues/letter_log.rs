@@ -12,7 +12,7 @@ use millrace_model::{
     ErrorCode, LogId, ProducerEpoch, ProducerId, ProducerStamp, RecordBatch, Sequence, Timestamp,
     TopicSettings,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::fault_point;
 use millrace_shard::partition::{Partition, ValidationLevel};
 use millrace_shard::shard::Shard;
@@ -40,14 +40,14 @@ const EPOCH: ProducerEpoch = ProducerEpoch(0);
 pub async fn append_letters(
     shard: &Rc<Shard>,
     letters: LetterBatch,
-) -> Result<Option<LastLetters>, Refusal> {
+) -> Result<Option<LastLetters>, Rejection> {
     let stamp = ProducerStamp {
         id: letters.producer,
         epoch: EPOCH,
         base_sequence: Sequence(letters.sequence),
     };
     let batch = RecordBatch::check(&letters.batch)
-        .map_err(|error| Refusal::new(error.code(), error.to_string()))?
+        .map_err(|error| Rejection::new(error.code(), error.to_string()))?
         .with_producer(stamp);
     let last = append_on_owner(shard, letters.log, batch, Some(stamp)).await?;
     fault_point(LETTERS_COMMITTED).await;
@@ -63,18 +63,18 @@ pub async fn append_dead_letters(
     shard: &Rc<Shard>,
     log: LogId,
     batch: Vec<u8>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     append_on_owner(shard, log, batch, None).await.map(drop)
 }
 
-pub(super) fn check_enabled(shard: &Shard, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+pub(super) fn check_enabled(shard: &Shard, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
     let settings = shard.metadata().settings_for_producers(log)?;
     // Compaction would reject letters without a key and remove letters with the same key.
     if !settings.dead_letter_group_enable || settings.cleanup_policy.compacts() {
         let name = shard.metadata().name(log.topic);
         let message =
             format!("the dead-letter topic `{name}` needs {ENABLE}=true and cleanup.policy=delete");
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        return Err(Rejection::new(ErrorCode::InvalidConfig, message));
     }
     Ok(settings)
 }
@@ -84,13 +84,13 @@ async fn append_on_owner(
     log: LogId,
     batch: Vec<u8>,
     stamp: Option<ProducerStamp>,
-) -> Result<Option<LastLetters>, Refusal> {
+) -> Result<Option<LastLetters>, Rejection> {
     check_enabled(shard, log)?;
     let work = async move |shard: Rc<Shard>| {
         let log = shard.metadata().log_for_producers(log);
         let (partition, mut batch) = (shard.partition(log).await?, Bytes::from(batch));
         let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
-        let growth = checked.await.map_err(|refused| refused.refusal)?;
+        let growth = checked.await.map_err(|rejected| rejected.rejection)?;
         // Nothing is awaited between this check and the append. The log itself would report success
         // for a different batch with a known sequence.
         if let Some(stamp) = stamp.filter(|it| *it != partition.log().next_stamp(it.id, EPOCH)) {
@@ -109,14 +109,14 @@ async fn last_letters(
     shard: &Shard,
     partition: &Rc<Partition>,
     producer: ProducerId,
-) -> Result<LastLetters, Refusal> {
+) -> Result<LastLetters, Rejection> {
     let position = || {
         let log = partition.log();
         let known = log.producers().into_iter().find(|it| it.id == producer);
         let next = log.next_stamp(producer, EPOCH).base_sequence;
         (known.and_then(|it| it.last_base), next)
     };
-    let unavailable = |code| Refusal::new(code, "the previous dead letters cannot be read");
+    let unavailable = |code| Rejection::new(code, "the previous dead letters cannot be read");
     let (base, next) = position();
     all_committed(partition).await?;
     if position() != (base, next) {

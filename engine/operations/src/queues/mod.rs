@@ -38,12 +38,12 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, ProducerEpoch, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Changed;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::Gauge;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
@@ -63,7 +63,7 @@ pub use session::ShareSession;
 
 /// The first and the longest pause before a failed load or write is repeated.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Marks the batches of a redrive. A producer that reaches this epoch only has its batches divided
 /// among more fetches.
@@ -75,13 +75,13 @@ type Work = Box<dyn FnOnce(&Rc<Shard>)>;
 #[derive(Default)]
 pub struct Queues {
     slots: RefCell<BTreeMap<LogId, Rc<Slot>>>,
-    slot_added: Notice,
+    slot_added: Notify,
     /// The attempts to restore lost state, by group and first partition.
     pub(crate) restoring: RefCell<BTreeSet<(String, LogId)>>,
     letter_writers: dead_letters::Writers,
     lag_readers: lag::Readers,
     deferred: RefCell<Vec<Work>>,
-    work_deferred: Notice,
+    work_deferred: Notify,
 }
 
 /// One partition during one leader epoch.
@@ -89,10 +89,10 @@ struct Slot {
     epoch: LeaderEpoch,
     created: Timestamp,
     /// `None` during the first load.
-    queue: RefCell<Option<Result<Rc<Queue>, Refusal>>>,
+    queue: RefCell<Option<Result<Rc<Queue>, Rejection>>>,
     /// The consumers that wait for the first load.
     early: RefCell<Consumers>,
-    changed: Notice,
+    changed: Notify,
     retired: Signal<()>,
 }
 
@@ -155,18 +155,18 @@ impl Service for Queues {
         }
     }
 
-    fn clock_turned(&self) {
+    fn clock_advanced(&self) {
         self.all_loaded().iter().for_each(|queue| queue.review());
     }
 
     fn blocked(&self) -> Vec<Blocked> {
         let blocked = |(&log, slot): (&LogId, &Rc<Slot>)| {
             let (since, message) = match slot.queue()? {
-                Ok(queue) => queue.obstacle()?,
-                Err(refusal) if refusal.code == ErrorCode::NotLeaderOrFollower => return None,
-                Err(refusal) => (
+                Ok(queue) => queue.blocker()?,
+                Err(rejection) if rejection.code == ErrorCode::NotLeaderOrFollower => return None,
+                Err(rejection) => (
                     slot.created,
-                    format!("its share groups cannot be loaded: {refusal}"),
+                    format!("its share groups cannot be loaded: {rejection}"),
                 ),
             };
             Some(Blocked {
@@ -196,10 +196,10 @@ impl Service for Queues {
 
 impl Queues {
     /// Returns the slot of a led partition, or `None` if it has no share log.
-    fn slot(&self, shard: &Rc<Shard>, log: LogId) -> Result<Option<Rc<Slot>>, Refusal> {
+    fn slot(&self, shard: &Rc<Shard>, log: LogId) -> Result<Option<Rc<Slot>>, Rejection> {
         if log.companion_kind().is_some() {
             let message = "there is no such partition";
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         let epoch = shard
             .metadata()
@@ -217,7 +217,7 @@ impl Queues {
             created: clock::timestamp(),
             queue: RefCell::default(),
             early: RefCell::default(),
-            changed: Notice::default(),
+            changed: Notify::default(),
             retired: Signal::default(),
         });
         self.slots.borrow_mut().insert(log, Rc::clone(&slot));
@@ -256,12 +256,12 @@ impl Queues {
 }
 
 impl Slot {
-    fn queue(&self) -> Option<Result<Rc<Queue>, Refusal>> {
+    fn queue(&self) -> Option<Result<Rc<Queue>, Rejection>> {
         let queue = self.queue.borrow().clone()?;
         Some(queue.and_then(|queue| queue.check_leads().map(|()| queue)))
     }
 
-    async fn once_loaded(&self) -> Result<Rc<Queue>, Refusal> {
+    async fn once_loaded(&self) -> Result<Rc<Queue>, Rejection> {
         loop {
             match self.queue() {
                 Some(queue) => return queue,
@@ -270,7 +270,7 @@ impl Slot {
         }
     }
 
-    fn set(&self, log: LogId, queue: Result<Rc<Queue>, Refusal>) {
+    fn set(&self, log: LogId, queue: Result<Rc<Queue>, Rejection>) {
         if let Some(Ok(previous)) = self.queue.replace(Some(queue)) {
             previous.end();
         }
@@ -283,21 +283,21 @@ impl Slot {
         let (mut retry, mut reported) = (Retry::default(), None);
         while shard.draining().raised().is_none() {
             let loading = Box::pin(share_log::load(Rc::clone(shard), log, self.epoch));
-            let refusal = match shard.spawn_catch_up(loading).await {
+            let rejection = match shard.spawn_catch_up(loading).await {
                 Ok(queue) => {
                     self.set(log, Ok(Rc::clone(&queue)));
                     queue.run(shard).await;
                     not_leader()
                 }
-                Err(refusal) => refusal,
+                Err(rejection) => rejection,
             };
-            if refusal.code != ErrorCode::NotLeaderOrFollower
-                && reported.replace(refusal.code) != Some(refusal.code)
+            if rejection.code != ErrorCode::NotLeaderOrFollower
+                && reported.replace(rejection.code) != Some(rejection.code)
             {
                 let name = partition_name(&shard.metadata().name(log.topic), log);
-                millrace_log::error!(partition = %name, %refusal, "share state cannot be loaded");
+                millrace_log::error!(partition = %name, refusal = %rejection, "share state cannot be loaded");
             }
-            self.set(log, Err(refusal));
+            self.set(log, Err(rejection));
             retry.pause().await;
         }
     }
@@ -313,25 +313,25 @@ impl Retry {
     }
 
     async fn pause(&mut self) {
-        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, MAX_PAUSE);
         sleep(self.0).await;
     }
 }
 
-fn not_leader() -> Refusal {
+fn not_leader() -> Rejection {
     let message = "this broker does not lead the share-partition";
-    Refusal::new(ErrorCode::NotLeaderOrFollower, message)
+    Rejection::new(ErrorCode::NotLeaderOrFollower, message)
 }
 
 /// Fails with `REQUEST_TIMED_OUT` unless `work` completes within `limit`.
 async fn within<T>(
     limit: Duration,
-    work: impl Future<Output = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, Rejection>>,
+) -> Result<T, Rejection> {
     let late = async {
         sleep(limit).await;
         let message = "the partition's replicas did not respond in time; the outcome is unknown";
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+        Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
     or(work, late).await
 }

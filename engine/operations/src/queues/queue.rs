@@ -14,11 +14,11 @@ use futures_lite::future::or;
 use millrace_groups::share::ShareSettings;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, Sequence, Timestamp};
 use millrace_queues::{Activity, Context, MAX_RANGES, Settings, SharePartition, StateEpoch};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::Sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::{Partition, Watcher};
 use millrace_shard::shard::Shard;
 
@@ -66,7 +66,7 @@ pub(super) struct Group {
 #[derive(Default)]
 struct Alarm {
     at: Cell<Option<Instant>>,
-    moved: Notice,
+    moved: Notify,
     is_watching: Cell<bool>,
     is_ended: Cell<bool>,
 }
@@ -246,7 +246,7 @@ impl Queue {
     }
 
     /// Returns since when and why a group gets no new records, or eventually will not.
-    pub(super) fn obstacle(&self) -> Option<(Timestamp, String)> {
+    pub(super) fn blocker(&self) -> Option<(Timestamp, String)> {
         self.groups.borrow().values().find_map(|group| {
             Some(match (group.letter_failure.get(), group.full_since.get()) {
                 (Some((since, code)), _) => (since, format!(
@@ -299,7 +299,7 @@ impl Queue {
         }
     }
 
-    pub(super) fn check_leads(&self) -> Result<(), Refusal> {
+    pub(super) fn check_leads(&self) -> Result<(), Rejection> {
         let leads = self.ended.raised().is_none() && self.partition.leads_in() == Some(self.epoch);
         leads.then_some(()).ok_or_else(not_leader)
     }

@@ -44,7 +44,7 @@ pub(super) struct Visit {
 }
 
 /// What a visit has taken from one partition.
-struct Taken {
+struct PartitionAcquisition {
     acquisition: Acquisition,
     chunks: Chunks,
 }
@@ -92,7 +92,7 @@ impl Visit {
             sessions: self.join(shard, &queue, &group),
             is_first: self.len == 0,
         };
-        let mut taken = Taken {
+        let mut taken = PartitionAcquisition {
             acquisition: Acquisition::new(request, &group.delivery_settings(shard)),
             chunks: Chunks::default(),
         };
@@ -101,7 +101,7 @@ impl Visit {
             .await;
         self.consumer.visited(log);
         let is_exhausted = !queue.follow_up(shard, &group);
-        let Taken {
+        let PartitionAcquisition {
             acquisition,
             chunks,
         } = taken;
@@ -153,7 +153,7 @@ impl Visit {
         shard: &Rc<Shard>,
         queue: &Queue,
         group: &Group,
-        taken: &mut Taken,
+        taken: &mut PartitionAcquisition,
         time_slice: &mut TimeSlice,
     ) -> Result<(), ErrorCode> {
         let partition = queue.partition();
@@ -218,7 +218,7 @@ impl Visit {
             position = portion.end;
             read_len = portion.estimate_len(taken.acquisition.remaining());
             read_len = read_len.min(self.limits.max_bytes).min(READ_LEN);
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         Ok(())
     }
@@ -230,7 +230,7 @@ impl Visit {
         queue: &Queue,
         group: &Group,
         portion: &Portion,
-        taken: &mut Taken,
+        taken: &mut PartitionAcquisition,
     ) {
         let topic = queue.partition().log().settings();
         queue.apply(shard, group, |state, context| {

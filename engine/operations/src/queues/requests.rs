@@ -11,7 +11,7 @@ use millrace_groups::share::StartOffset;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId};
 use millrace_queues::{Acknowledgement, StateEpoch};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::metrics::ShareLag;
@@ -68,7 +68,7 @@ pub(crate) async fn apply_acknowledgements(
     shard: &Rc<Shard>,
     session: &ShareSession,
     partitions: Vec<(LogId, Vec<Acknowledgement>)>,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), Rejection>> {
     let consumer = Arc::clone(&session.0);
     on_owners(shard, partitions, move |shard, log, acknowledgements| {
         let applied = acknowledge(shard, &consumer, log, &acknowledgements);
@@ -87,10 +87,10 @@ fn acknowledge(
     consumer: &Consumer,
     log: LogId,
     acknowledgements: &[Acknowledgement],
-) -> Result<Rc<Queue>, Refusal> {
+) -> Result<Rc<Queue>, Rejection> {
     let unknown = || {
         let message = "the share-partition is not loaded on this broker";
-        Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
+        Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
     };
     let slot = shard.service::<Queues>().slot(shard, log)?;
     let queue = slot.and_then(|it| it.queue()).ok_or_else(unknown)??;
@@ -100,8 +100,8 @@ fn acknowledge(
     });
     applied
         .ok_or_else(unknown)?
-        .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
-    consumer.note_acknowledgement();
+        .map_err(|error| Rejection::new(error.code(), error.to_string()))?;
+    consumer.record_acknowledgement();
     Ok(queue)
 }
 
@@ -116,7 +116,7 @@ pub async fn change_state(
     shard: &Rc<Shard>,
     group: &str,
     changes: Vec<(LogId, StateEpoch, StateChange)>,
-) -> Vec<Result<(), Refusal>> {
+) -> Vec<Result<(), Rejection>> {
     let group = Arc::<str>::from(group);
     let changes = changes
         .into_iter()
@@ -137,7 +137,7 @@ async fn change_one(
     log: LogId,
     epoch: StateEpoch,
     change: StateChange,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let queues = shard.service::<Queues>();
     // The coordinator often has that metadata first, and would retry only after its slowest leader.
     let added = async {
@@ -173,7 +173,7 @@ async fn change_one(
     }
     // The higher epoch that fences this change must be committed too.
     queue.log.committed(queue.log.barrier()).await?;
-    changed.map_err(|error| Refusal::new(ErrorCode::FencedStateEpoch, error.to_string()))
+    changed.map_err(|error| Rejection::new(ErrorCode::FencedStateEpoch, error.to_string()))
 }
 
 /// Returns a group's committed statistics for each partition, or `None` where it has no state.
@@ -182,7 +182,7 @@ pub async fn statistics(
     shard: &Rc<Shard>,
     group: &str,
     logs: Vec<LogId>,
-) -> Vec<Result<Option<Statistics>, Refusal>> {
+) -> Vec<Result<Option<Statistics>, Rejection>> {
     let group = Arc::<str>::from(group);
     let logs = logs.into_iter().map(|log| (log, Arc::clone(&group)));
     on_owners(shard, logs.collect(), |shard, log, group| {
@@ -279,11 +279,11 @@ async fn on_owners<Q, A, F>(
     shard: &Rc<Shard>,
     requests: Vec<(LogId, Q)>,
     begin: impl Fn(&Rc<Shard>, LogId, Q) -> F + Clone + Send + 'static,
-) -> Vec<Result<A, Refusal>>
+) -> Vec<Result<A, Rejection>>
 where
     Q: Send + 'static,
     A: Send + 'static,
-    F: Future<Output = Result<A, Refusal>> + 'static,
+    F: Future<Output = Result<A, Rejection>> + 'static,
 {
     let groups = by_owner(requests.into_iter().enumerate(), |(_, (log, _))| {
         shard.owner(*log)
@@ -304,6 +304,6 @@ where
         .into_iter()
         .flatten()
         .collect();
-    results.sort_unstable_by_key(|(place, _)| *place);
+    results.sort_unstable_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }

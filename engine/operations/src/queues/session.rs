@@ -165,7 +165,7 @@ impl Consumer {
         rotated.copied().take(limit).collect()
     }
 
-    pub(super) fn note_acknowledgement(&self) {
+    pub(super) fn record_acknowledgement(&self) {
         self.state().has_acknowledged = true;
     }
 
@@ -187,7 +187,7 @@ impl Consumer {
     }
 
     /// Wakes another consumer if this one was woken and has not visited the partition.
-    pub(super) fn pass_on(self: &Arc<Self>, shard: &Rc<Shard>) {
+    pub(super) fn wake_next(self: &Arc<Self>, shard: &Rc<Shard>) {
         let log = self.state().woken_by.take();
         self.dispatch(shard, log, |shard, queue, consumer| {
             queue.refresh(shard, &consumer.group)

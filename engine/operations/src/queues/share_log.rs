@@ -13,10 +13,10 @@ use millrace_model::{
 };
 use millrace_net::TimeSlice;
 use millrace_queues::{LogView, ShareState, WriteId, WriteLimits};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
@@ -32,9 +32,9 @@ pub(super) struct ShareLog {
     epoch: LeaderEpoch,
     state: RefCell<ShareState>,
     /// The error of the write in flight, while it is being repeated.
-    failure: RefCell<Option<Refusal>>,
-    write_needed: Notice,
-    write_ended: Notice,
+    failure: RefCell<Option<Rejection>>,
+    write_needed: Notify,
+    write_ended: Notify,
 }
 
 /// Returns whether a topic's partitions have share logs.
@@ -50,7 +50,7 @@ pub(super) async fn load(
     shard: Rc<Shard>,
     id: LogId,
     epoch: LeaderEpoch,
-) -> Result<Rc<Queue>, Refusal> {
+) -> Result<Rc<Queue>, Rejection> {
     let partition = shard.partition(id).await?;
     let companion = shard.partition(id.companion(Companion::ShareState)).await?;
     partition.leadership().await;
@@ -88,13 +88,13 @@ pub(super) async fn load(
         epoch,
         state: RefCell::new(state),
         failure: RefCell::default(),
-        write_needed: Notice::default(),
-        write_ended: Notice::default(),
+        write_needed: Notify::default(),
+        write_ended: Notify::default(),
     };
     Ok(Queue::new(partition, epoch, log))
 }
 
-async fn replay(companion: &Partition) -> Result<ShareState, Refusal> {
+async fn replay(companion: &Partition) -> Result<ShareState, Rejection> {
     if companion.is_damaged() {
         return Err(unreadable(companion, "it is damaged"));
     }
@@ -111,7 +111,7 @@ async fn replay(companion: &Partition) -> Result<ShareState, Refusal> {
             for at in run.batches() {
                 let replayed = replay_batch(&run.as_bytes()[at], &mut state, &mut scratch);
                 replayed.map_err(|error| unreadable(companion, error))?;
-                time_slice.go_on().await;
+                time_slice.proceed().await;
             }
         }
     }
@@ -129,15 +129,15 @@ fn replay_batch(
     Ok(())
 }
 
-fn unreadable(partition: &Partition, why: impl std::fmt::Display) -> Refusal {
-    let message = format!("the log {} cannot be read: {why}", partition.name());
-    Refusal::new(ErrorCode::KafkaStorageError, message)
+fn unreadable(partition: &Partition, reason: impl std::fmt::Display) -> Rejection {
+    let message = format!("the log {} cannot be read: {reason}", partition.name());
+    Rejection::new(ErrorCode::KafkaStorageError, message)
 }
 
 fn write_limits() -> WriteLimits {
     // Simulated runs are short, but must exercise checkpoints too.
     #[cfg(feature = "simulated")]
-    if millrace_runtime::simulated::is_here() {
+    if millrace_runtime::simulated::is_in_simulation() {
         return WriteLimits {
             ranges: 4,
             log_bytes: 1 << 10,
@@ -158,7 +158,7 @@ impl ShareLog {
     }
 
     /// Waits until a write is committed.
-    pub(super) async fn committed(&self, write: WriteId) -> Result<(), Refusal> {
+    pub(super) async fn committed(&self, write: WriteId) -> Result<(), Rejection> {
         while !self.state().is_committed(write) {
             self.check_writable()?;
             self.write_ended.notified().await;
@@ -167,8 +167,8 @@ impl ShareLog {
     }
 
     /// Fails everything that waits for a write.
-    pub(super) fn fail(&self, why: Refusal) {
-        self.failure.replace(Some(why));
+    pub(super) fn fail(&self, reason: Rejection) {
+        self.failure.replace(Some(reason));
         self.write_ended.notify();
     }
 
@@ -211,7 +211,7 @@ impl ShareLog {
         &self.companion
     }
 
-    pub(super) fn check_writable(&self) -> Result<(), Refusal> {
+    pub(super) fn check_writable(&self) -> Result<(), Rejection> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
@@ -219,17 +219,17 @@ impl ShareLog {
     async fn commit(&self, shard: &Shard, batch: &Bytes) -> bool {
         let mut retry = Retry::default();
         while self.companion.leads_in() == Some(self.epoch) {
-            let Err(refusal) = append(&self.companion, batch, None).await else {
+            let Err(rejection) = append(&self.companion, batch, None).await else {
                 self.failure.take();
                 return true;
             };
-            if refusal.code != ErrorCode::NotLeaderOrFollower {
+            if rejection.code != ErrorCode::NotLeaderOrFollower {
                 shard.metrics().count(Counter::ShareWriteFailures);
                 if retry.is_first() {
-                    millrace_log::warn!(partition = self.companion.name(), %refusal, "share state cannot be written; delivery is paused");
+                    millrace_log::warn!(partition = self.companion.name(), refusal = %rejection, "share state cannot be written; delivery is paused");
                 }
             }
-            self.fail(refusal);
+            self.fail(rejection);
             retry.pause().await;
         }
         false

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_groups::share::StartOffset;
 use millrace_model::{ErrorCode, FrameHeader, Offset, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::partition::{Partition, end_unknown};
 use millrace_shard::shard::Shard;
 
@@ -15,10 +15,10 @@ pub(super) async fn resolve(
     partition: &Rc<Partition>,
     group: &str,
     position: StartOffset,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     refresh_offsets(partition).await?;
     let log = partition.log();
-    let end = || -> Result<Offset, Refusal> {
+    let end = || -> Result<Offset, Rejection> {
         let end = partition.visible_end().ok_or_else(end_unknown)?;
         Ok(match shard.share_settings(group).read_committed {
             true => log.last_stable_offset(end),
@@ -32,7 +32,7 @@ pub(super) async fn resolve(
         StartOffset::EndAt(time) => end_at(shard, partition, time, end()?).await?,
         StartOffset::Timestamp(timestamp) => {
             let (end, found) = (end()?, partition.find_timestamp(timestamp).await);
-            let found = found.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+            let found = found.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
             found.map_or(end, |(offset, _)| offset.min(end))
         }
     };
@@ -48,7 +48,7 @@ async fn end_at(
     partition: &Rc<Partition>,
     time: Timestamp,
     end: Offset,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     let log = partition.log();
     // With write.caching, records are committed before they are readable.
     while log.readable_end() < end.min(log.accepted_end()) {
@@ -65,7 +65,7 @@ async fn end_at(
                 low = probe.plus(1);
                 continue;
             }
-            Err(code) => return Err(Refusal::new(code, "the partition cannot be read")),
+            Err(code) => return Err(Rejection::new(code, "the partition cannot be read")),
         };
         let frame = runs.first().ok_or_else(end_unknown)?;
         let header = FrameHeader::parse(frame.as_bytes(), partition.id().checksum_seed());

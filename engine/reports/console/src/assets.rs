@@ -50,7 +50,7 @@ pub struct Asset {
     /// The content.
     pub bytes: Cow<'static, [u8]>,
     /// The index in `EMBEDDED`, if the content is an embedded file.
-    place: Option<usize>,
+    index: Option<usize>,
 }
 
 /// Returns the asset for a path relative to the console's root, without a leading slash.
@@ -65,7 +65,7 @@ pub fn find(path: &str) -> Asset {
     Asset {
         content_type: media_type(INDEX),
         bytes: Cow::Owned(with_base(&index, path)),
-        place: None,
+        index: None,
     }
 }
 
@@ -84,9 +84,9 @@ impl Asset {
     /// embedded files.
     #[must_use]
     pub fn gzip(&self) -> Cow<'static, [u8]> {
-        match self.place {
-            Some(place) => {
-                let file = &EMBEDDED[place];
+        match self.index {
+            Some(index) => {
+                let file = &EMBEDDED[index];
                 Cow::Borrowed(file.gzip.get_or_init(|| pack(file.bytes)))
             }
             None => Cow::Owned(pack(&self.bytes)),
@@ -95,7 +95,7 @@ impl Asset {
 
     /// Returns whether compression is worthwhile.
     #[must_use]
-    pub fn is_packable(&self) -> bool {
+    pub fn is_compressible(&self) -> bool {
         let is_text = self.content_type.starts_with("text/") || self.content_type.contains("json");
         self.bytes.len() >= GZIP_FROM && (is_text || self.content_type == "image/svg+xml")
     }
@@ -115,11 +115,11 @@ fn file(path: &str) -> Option<Asset> {
     {
         return found;
     }
-    let place = EMBEDDED.iter().position(|file| file.name == path)?;
+    let index = EMBEDDED.iter().position(|file| file.name == path)?;
     Some(Asset {
         content_type: media_type(path),
-        bytes: Cow::Borrowed(EMBEDDED[place].bytes),
-        place: Some(place),
+        bytes: Cow::Borrowed(EMBEDDED[index].bytes),
+        index: Some(index),
     })
 }
 
@@ -137,7 +137,7 @@ fn saved(path: &str) -> Option<Option<Asset>> {
     Some(read.map(|bytes| Asset {
         content_type: media_type(path),
         bytes: Cow::Owned(bytes),
-        place: None,
+        index: None,
     }))
 }
 
@@ -215,7 +215,7 @@ mod tests {
         let page = Asset {
             content_type: "text/html; charset=utf-8",
             bytes: Cow::Borrowed(EMBEDDED[0].bytes),
-            place: Some(0),
+            index: Some(0),
         };
         let packed = page.gzip();
         let mut text = Vec::new();

@@ -119,7 +119,7 @@ pub fn named(words: &str, name: &str, switches: &[&str]) -> String {
 
 /// Returns the command that adds or removes an ACL, or `None` if `millctl` cannot express the ACL.
 #[must_use]
-pub fn acl(verb: &str, rule: crate::sentences::Rule<'_>) -> Option<String> {
+pub fn acl(verb: &str, rule: crate::summaries::Rule<'_>) -> Option<String> {
     rule.principal.strip_prefix("User:")?;
     let resource = match (rule.resource, rule.name, rule.is_prefix) {
         ("cluster", ..) => "cluster".to_owned(),

@@ -1,16 +1,16 @@
 //! The health rules of `millctl cluster health` and the console.
 //!
-//! Both collect [`Facts`] and present the [`Finding`]s. Partitions that lack a leader or replicas
+//! Both collect [`ClusterSnapshot`] and present the [`Finding`]s. Partitions that lack a leader or replicas
 //! are classified by the broker, and only listed by each.
 
 use std::collections::BTreeMap;
 
-use millrace_latency::words::visible;
+use millrace_latency::display::visible;
 use millrace_latency::{HeldBackEntry, ProblemsDocument, SingleReplicas};
 use millrace_model::BrokerId;
 use millrace_wire::BrokerMode;
 
-use crate::sentences::{counted, time};
+use crate::summaries::{counted, time};
 
 /// A transaction is reported when it has blocked a partition for this long. It is half of the
 /// clients' default timeout.
@@ -21,7 +21,7 @@ const ID_LEN: usize = 100;
 
 /// The state of a cluster, as one broker sees it.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct ClusterSnapshot {
     /// The broker whose metadata this is.
     pub responder: BrokerId,
     /// The leader of the metadata quorum.
@@ -94,7 +94,7 @@ pub enum Subject {
     SingleReplicas(String),
 }
 
-impl Facts {
+impl ClusterSnapshot {
     /// Applies the rules. The findings are ordered by subject.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
@@ -109,9 +109,9 @@ impl Facts {
                     check_certificates(id, report, &mut all);
                     check_replicas(id, report, &mut all);
                 }
-                Err(why) => {
+                Err(reason) => {
                     let text =
-                        format!("broker {id} did not report the state of its partitions: {why}");
+                        format!("broker {id} did not report the state of its partitions: {reason}");
                     all.add(Level::Degraded, Subject::Unavailable(id), text);
                 }
             }
@@ -162,12 +162,12 @@ impl Facts {
                 }
                 BrokerMode::Active => {
                     if let Some(Ok(report)) = self.reports.get(&id)
-                        && let (Some(why), None) = (&report.not_ready, &report.disk)
+                        && let (Some(reason), None) = (&report.not_ready, &report.disk)
                     {
                         all.add(
                             Level::Failure,
                             Subject::Broker(id),
-                            format!("broker {id} is not ready: {why}"),
+                            format!("broker {id} is not ready: {reason}"),
                         );
                     }
                 }
@@ -239,9 +239,9 @@ fn check_certificates(id: BrokerId, report: &ProblemsDocument, all: &mut Finding
         };
         all.add(level, Subject::Broker(id), format!("broker {id}: {expiry}"));
     }
-    for why in &report.certificates {
+    for reason in &report.certificates {
         let text = format!(
-            "broker {id} keeps its previous certificates because the new ones cannot be used: {why}"
+            "broker {id} keeps its previous certificates because the new ones cannot be used: {reason}"
         );
         all.add(Level::Degraded, Subject::Broker(id), text);
     }
@@ -357,7 +357,7 @@ mod tests {
 
     const IDS: [BrokerId; 2] = [BrokerId(1), BrokerId(2)];
 
-    fn healthy() -> Facts {
+    fn healthy() -> ClusterSnapshot {
         let report = ProblemsDocument {
             version: 1,
             ..ProblemsDocument::default()
@@ -367,7 +367,7 @@ mod tests {
             mode: BrokerMode::Active,
             replicas: 5,
         };
-        Facts {
+        ClusterSnapshot {
             responder: IDS[0],
             controller: Some(IDS[0]),
             voters: IDS.into(),
@@ -378,10 +378,10 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_finds(level: Level, text: &str, change: impl FnOnce(&mut Facts)) {
-        let mut facts = healthy();
-        change(&mut facts);
-        let found = facts.findings();
+    fn assert_finds(level: Level, text: &str, change: impl FnOnce(&mut ClusterSnapshot)) {
+        let mut snapshot = healthy();
+        change(&mut snapshot);
+        let found = snapshot.findings();
         assert!(
             matches!(&found[..], [it] if it.level == level && it.text.contains(text)),
             "{found:?}"

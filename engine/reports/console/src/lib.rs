@@ -4,14 +4,14 @@
 //! | --- | --- |
 //! | `assets` | the files of `assets/`, served to the browser |
 //! | `address` | request paths and query strings |
-//! | `answers` | the API's JSON responses |
+//! | `responses` | the API's JSON responses |
 //! | `record` | records for display: text where possible, truncated if long |
 //! | `restore` | requests and responses about restores from an object store |
 //! | `query` | the record search language |
 //! | `keys` | the likely partition of a key |
 //! | `health` | the health rules, which `millctl` shares |
 //! | `verdict` | whether a group keeps up |
-//! | `sentences` | user-facing summaries |
+//! | `summaries` | user-facing summaries |
 //! | `time` | parsing of times |
 //! | `commands` | equivalent `millctl` commands |
 //!
@@ -19,7 +19,6 @@
 //! `engine/servers/http/src/http`.
 
 pub mod address;
-pub mod answers;
 pub mod assets;
 pub mod commands;
 pub mod health;
@@ -27,7 +26,8 @@ pub mod keys;
 pub mod mirror;
 pub mod query;
 pub mod record;
+pub mod responses;
 pub mod restore;
-pub mod sentences;
+pub mod summaries;
 pub mod time;
 pub mod verdict;

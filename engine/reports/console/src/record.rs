@@ -46,15 +46,15 @@ pub struct DisplayBytes {
     /// The bytes in hexadecimal, if they are not valid UTF-8.
     pub hex: Option<String>,
     /// Whether the bytes were truncated.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 impl DisplayBytes {
-    /// Formats at most the first `most` bytes.
+    /// Formats at most the first `max` bytes.
     #[must_use]
-    pub fn of(bytes: &[u8], most: usize) -> Self {
-        let is_cut = bytes.len() > most;
-        let shown = &bytes[..bytes.len().min(most)];
+    pub fn of(bytes: &[u8], max: usize) -> Self {
+        let is_cut = bytes.len() > max;
+        let shown = &bytes[..bytes.len().min(max)];
         let whole = match std::str::from_utf8(shown) {
             Ok(text) => Some(text),
             // The truncation split a multi-byte character.
@@ -67,18 +67,18 @@ impl DisplayBytes {
             Some(text) => Self {
                 text: Some(text.to_owned()),
                 hex: None,
-                is_cut,
+                is_truncated: is_cut,
             },
             None => Self {
                 text: None,
                 hex: Some(hex(shown)),
-                is_cut,
+                is_truncated: is_cut,
             },
         }
     }
 
-    fn of_any(bytes: Option<&[u8]>, most: usize) -> Self {
-        bytes.map_or_else(Self::default, |bytes| Self::of(bytes, most))
+    fn of_any(bytes: Option<&[u8]>, max: usize) -> Self {
+        bytes.map_or_else(Self::default, |bytes| Self::of(bytes, max))
     }
 }
 
@@ -154,16 +154,11 @@ pub struct Header {
 }
 
 impl Record {
-    /// Formats a record of a batch, with at most `most` bytes of its value.
+    /// Formats a record of a batch, with at most `max` bytes of its value.
     #[must_use]
-    pub fn of(
-        partition: u32,
-        batch: &BatchHeader,
-        record: &batch::Record<'_>,
-        most: usize,
-    ) -> Self {
+    pub fn of(partition: u32, batch: &BatchHeader, record: &batch::Record<'_>, max: usize) -> Self {
         let key = DisplayBytes::of_any(record.key, LISTED_BYTES);
-        let value = DisplayBytes::of_any(record.value, most);
+        let value = DisplayBytes::of_any(record.value, max);
         let headers = record.headers().take(HEADERS).map(|header| {
             let value = DisplayBytes::of_any(header.value, HEADER_BYTES);
             let name = &header.key[..header.key.len().min(HEADER_BYTES)];
@@ -179,11 +174,11 @@ impl Record {
             timestamp: record.timestamp.0,
             key: key.text,
             key_hex: key.hex,
-            key_cut: key.is_cut,
+            key_cut: key.is_truncated,
             value: value.text,
             value_hex: value.hex,
             value_bytes: record.value.map(|value| value.len() as u64),
-            value_cut: value.is_cut,
+            value_cut: value.is_truncated,
             headers: headers.collect(),
             compression: batch.compression.name().into(),
             transactional: batch.attributes.is_transactional(),
@@ -221,13 +216,13 @@ mod tests {
         let text = |text: &str, is_cut| DisplayBytes {
             text: Some(text.to_owned()),
             hex: None,
-            is_cut,
+            is_truncated: is_cut,
         };
         assert_eq!(DisplayBytes::of(b"<b>\0", 10), text("<b>\0", false));
         assert_eq!(DisplayBytes::of("aa\u{e9}".as_bytes(), 3), text("aa", true));
         let bytes = DisplayBytes::of(&[0xff, 0x00, 0x1a], 2);
         assert_eq!(bytes.hex.as_deref(), Some("ff00"));
-        assert!(bytes.text.is_none() && bytes.is_cut);
+        assert!(bytes.text.is_none() && bytes.is_truncated);
         // An incomplete character at the real end is not valid text.
         assert!(DisplayBytes::of(&[b'a', 0xc3], 10).hex.is_some());
     }

@@ -36,7 +36,7 @@ fn ago(text: &str) -> Option<i64> {
 fn date(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let mut date = date.split('-');
-    let mut part = |least, most| number(date.next()?, least, most);
+    let mut part = |min, max| number(date.next()?, min, max);
     let (year, month, day) = (part(1970, 9999)?, part(1, 12)?, part(1, 31)?);
     if date.next().is_some() {
         return None;
@@ -63,10 +63,10 @@ fn date(text: &str) -> Option<i64> {
     Some(seconds * 1_000 + millis.parse::<i64>().ok()?)
 }
 
-fn number(text: &str, least: i64, most: i64) -> Option<i64> {
+fn number(text: &str, min: i64, max: i64) -> Option<i64> {
     let is_number = !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_digit());
     let number = is_number.then(|| text.parse().ok()).flatten()?;
-    (least..=most).contains(&number).then_some(number)
+    (min..=max).contains(&number).then_some(number)
 }
 
 /// Returns the days from 1970-01-01 to a date. A day beyond the end of the month carries over into

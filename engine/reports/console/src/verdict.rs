@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     fn samples(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
-        let look = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
+        let check = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
             start: 0,
@@ -138,7 +138,7 @@ mod tests {
             end: *end,
             behind_ms: Some(*behind),
         };
-        rows.iter().enumerate().map(look).collect()
+        rows.iter().enumerate().map(check).collect()
     }
 
     #[test]

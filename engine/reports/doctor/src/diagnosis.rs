@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use millrace_latency::words::{size, visible};
+use millrace_latency::display::{size, visible};
 use serde::Serialize;
 
 use crate::Cause;
@@ -116,8 +116,16 @@ impl fmt::Display for Diagnosis {
                 size(self.consumed_bytes_per_second),
             )?;
         }
-        for MissingBroker { broker, why } in &self.missing {
-            writeln!(f, "Broker {broker} is missing: {}", visible(why, MAX_LINE))?;
+        for MissingBroker {
+            broker,
+            why: reason,
+        } in &self.missing
+        {
+            writeln!(
+                f,
+                "Broker {broker} is missing: {}",
+                visible(reason, MAX_LINE)
+            )?;
         }
         for finding in &self.findings {
             writeln!(f, "\n{}", finding.title)?;

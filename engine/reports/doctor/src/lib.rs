@@ -33,12 +33,15 @@ pub fn diagnose(before: &Samples, after: &Samples) -> Diagnosis {
         let interval = match (before.get(&broker), after.get(&broker)) {
             (Some(Ok(before)), Some(Ok(after))) => Interval::between(broker, before, after)
                 .ok_or("it restarted during the observation"),
-            (Some(Err(why)), _) | (_, Some(Err(why))) => Err(why.as_str()),
+            (Some(Err(reason)), _) | (_, Some(Err(reason))) => Err(reason.as_str()),
             _ => Err("it joined or left the cluster during the observation"),
         };
         match interval.map_err(str::to_owned) {
             Ok(interval) => intervals.push(interval),
-            Err(why) => missing.push(MissingBroker { broker, why }),
+            Err(reason) => missing.push(MissingBroker {
+                broker,
+                why: reason,
+            }),
         }
     }
     Diagnosis::new(&intervals, rules::apply(&intervals), missing)

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::words::escape;
+use crate::display::escape;
 
 /// Chart size in SVG units; the page scales it.
 const WIDTH: f64 = 900.0;

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::display::{age, visible};
 use crate::otlp::ClientMetric;
-use crate::words::{age, visible};
 
 /// Maximum characters of a name in the table.
 const SHOWN: usize = 40;
@@ -44,7 +44,7 @@ pub struct ClientEntry {
 }
 
 /// The sources of client-side delay, each with the metrics that measure it in milliseconds.
-const WAYS: [(&str, &[&str]); 6] = [
+const DELAY_SOURCES: [(&str, &[&str]); 6] = [
     ("QUEUE", &["producer.record.queue.time.avg"]),
     (
         "REQUEST",
@@ -99,7 +99,7 @@ impl ClientEntry {
     /// Returns the reported delay of a produced record: queue, request and throttle time.
     #[must_use]
     pub fn slowness_ms(&self) -> f64 {
-        let of = |at: usize| self.longest(WAYS[at].1).unwrap_or(0.0);
+        let of = |at: usize| self.longest(DELAY_SOURCES[at].1).unwrap_or(0.0);
         of(0) + of(1) + of(2)
     }
 }
@@ -114,13 +114,13 @@ impl fmt::Display for ClientsDocument {
             );
         }
         write!(f, "{:>6}", "TOLD")?;
-        for (name, _) in WAYS {
+        for (name, _) in DELAY_SOURCES {
             write!(f, " {name:>10}")?;
         }
         writeln!(f, "  FROM                   CLIENT, SOFTWARE")?;
         for client in &self.clients {
             write!(f, "{:>6}", age(client.age_seconds))?;
-            for (_, metrics) in WAYS {
+            for (_, metrics) in DELAY_SOURCES {
                 match client.longest(metrics) {
                     Some(ms) => write!(f, " {:>10}", format!("{ms:.1} ms"))?,
                     None => write!(f, " {:>10}", "-")?,

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use crate::display::visible;
 use crate::document::stage_rows;
-use crate::words::visible;
 use crate::{Counts, Document, Summary};
 
 /// The stages and Kafka APIs that have samples in either report. The JSON form has the same fields.

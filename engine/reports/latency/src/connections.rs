@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::{age, size, visible};
+use crate::display::{age, size, visible};
 
 /// Maximum characters of a name in the table.
 const SHOWN: usize = 40;

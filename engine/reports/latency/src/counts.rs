@@ -3,7 +3,7 @@
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::{LONGEST_NANOS, Latency, SHORTEST_NANOS};
+use crate::{Latency, MAX_NANOS, MIN_NANOS};
 
 /// The count of each latency that occurred. Each value represents one bucket of a [`Latency`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,7 +170,7 @@ impl Counts {
     pub(crate) fn histogram(&self) -> Histogram<u64> {
         let mut latency = Latency::fine();
         for (value, count) in &self.counts {
-            let value = (*value).clamp(SHORTEST_NANOS, LONGEST_NANOS);
+            let value = (*value).clamp(MIN_NANOS, MAX_NANOS);
             latency.histogram.saturating_record_n(value, *count);
         }
         latency.histogram

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::visible;
+use crate::display::visible;
 
 /// The most by which the readings of one report can be apart: the timeouts of a query to a peer.
 const READING_SKEW_SECONDS: f64 = 6.0;
@@ -67,14 +67,14 @@ impl Coverage {
             let found = of.covered.iter().find(|it| it.broker == broker);
             found.map(|it| it.uptime_seconds)
         };
-        let least = (seconds - READING_SKEW_SECONDS).max(0.0);
+        let min = (seconds - READING_SKEW_SECONDS).max(0.0);
         let all = self.covered.iter().chain(&before.covered);
         let mut all: Vec<u32> = all.map(|it| it.broker).collect();
         all.sort_unstable();
         all.dedup();
         all.retain(|id| {
             let both = uptime(self, *id).zip(uptime(before, *id));
-            both.is_none_or(|(now, then)| now - then < least)
+            both.is_none_or(|(now, then)| now - then < min)
         });
         all
     }
@@ -85,8 +85,12 @@ impl Coverage {
         for broker in self.interrupted(before, seconds) {
             coverage.covered.retain(|it| it.broker != broker);
             coverage.missing.retain(|it| it.broker != broker);
-            let why = "it restarted or missed a reading, so the figures are unreliable".to_owned();
-            coverage.missing.push(MissingBroker { broker, why });
+            let reason =
+                "it restarted or missed a reading, so the figures are unreliable".to_owned();
+            coverage.missing.push(MissingBroker {
+                broker,
+                why: reason,
+            });
         }
         coverage
     }
@@ -103,11 +107,15 @@ impl fmt::Display for Coverage {
             1 => writeln!(f, "Covers broker {ids} (1 of {all})")?,
             count => writeln!(f, "Covers brokers {ids} ({count} of {all})")?,
         }
-        for MissingBroker { broker, why } in &self.missing {
+        for MissingBroker {
+            broker,
+            why: reason,
+        } in &self.missing
+        {
             writeln!(
                 f,
                 "MISSING broker {broker}: {}",
-                visible(why, MAX_REASON_CHARS)
+                visible(reason, MAX_REASON_CHARS)
             )?;
         }
         for CoveredBroker { broker, .. } in self.covered.iter().filter(|it| it.stages_only) {

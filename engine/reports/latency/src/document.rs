@@ -230,7 +230,7 @@ impl Document {
     }
 
     /// Describes the window, for a heading.
-    pub(crate) fn time_in_words(&self) -> String {
+    pub(crate) fn describe_window(&self) -> String {
         let what = match (self.window.as_str(), &self.topic) {
             ("start", Some(_)) => "Since recording of the topic started".to_owned(),
             ("start", None) => "Since the start".to_owned(),
@@ -243,7 +243,7 @@ impl Document {
     pub(crate) fn heading(&self) -> String {
         let topic = self.topic.as_ref();
         let topic = topic.map_or_else(String::new, |topic| format!(", topic {topic}"));
-        format!("{}: stages in microseconds{topic}", self.time_in_words())
+        format!("{}: stages in microseconds{topic}", self.describe_window())
     }
 }
 

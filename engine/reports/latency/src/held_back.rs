@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::utc;
+use crate::display::utc;
 
 /// The partitions led by a broker in which an open transaction blocks `read_committed` consumers,
 /// longest wait first. The JSON form has the same fields.

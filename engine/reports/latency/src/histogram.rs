@@ -4,12 +4,12 @@ use hdrhistogram::Histogram;
 
 /// The smallest recorded latency and the finest resolution. Reading the clock takes longer than
 /// this.
-pub const SHORTEST_NANOS: u64 = 16;
+pub const MIN_NANOS: u64 = 16;
 
 /// The largest recorded latency: 64 s, twice the longest client timeout. With three digits, each
 /// doubling beyond the first eleven takes 8 KiB, 184 KiB in total. Only the pages of values that
 /// occur are ever touched.
-pub const LONGEST_NANOS: u64 = 64_000_000_000;
+pub const MAX_NANOS: u64 = 64_000_000_000;
 
 /// Significant digits of a latency.
 const DIGITS: u8 = 3;
@@ -20,7 +20,7 @@ const COARSE_DIGITS: u8 = 2;
 /// Latencies of one stage.
 #[derive(Clone, Debug)]
 pub struct Latency {
-    /// The values in nanoseconds, within [`SHORTEST_NANOS`] and [`LONGEST_NANOS`].
+    /// The values in nanoseconds, within [`MIN_NANOS`] and [`MAX_NANOS`].
     pub histogram: Histogram<u64>,
     /// The exact sum of all values in nanoseconds.
     pub sum_nanos: u64,
@@ -40,7 +40,7 @@ impl Latency {
     }
 
     fn new(digits: u8) -> Self {
-        let histogram = Histogram::new_with_bounds(SHORTEST_NANOS, LONGEST_NANOS, digits)
+        let histogram = Histogram::new_with_bounds(MIN_NANOS, MAX_NANOS, digits)
             .expect("the histogram bounds are valid constants");
         Self {
             histogram,
@@ -60,7 +60,7 @@ impl Latency {
     pub fn record(&mut self, nanos: u64, times: u64) {
         self.sum_nanos = self.sum_nanos.saturating_add(nanos.saturating_mul(times));
         self.histogram
-            .saturating_record_n(nanos.clamp(SHORTEST_NANOS, LONGEST_NANOS), times);
+            .saturating_record_n(nanos.clamp(MIN_NANOS, MAX_NANOS), times);
     }
 }
 
@@ -79,9 +79,9 @@ mod tests {
 
     #[test]
     fn a_histogram_stays_within_its_documented_size() {
-        for (latency, most) in [(Latency::fine(), 184 << 10), (Latency::coarse(), 26 << 10)] {
+        for (latency, max) in [(Latency::fine(), 184 << 10), (Latency::coarse(), 26 << 10)] {
             let counts = latency.histogram.distinct_values();
-            assert!(counts * size_of::<u64>() <= most, "{counts} counts");
+            assert!(counts * size_of::<u64>() <= max, "{counts} counts");
         }
     }
 }

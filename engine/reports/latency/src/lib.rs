@@ -21,7 +21,7 @@
 //! The broker creates the documents; `millctl` and `millrace-bench` read them. Counts can be added
 //! across shards and subtracted between snapshots exactly, so percentiles are never averaged.
 //!
-//! [`chart`], [`page`] and [`words`] render them for the broker, `millctl` and benchmark reports.
+//! [`chart`], [`page`] and [`display`] render them for the broker, `millctl` and benchmark reports.
 //!
 //! The crate is pure: it has no clock, socket or executor.
 
@@ -33,6 +33,7 @@ mod comparison;
 mod connections;
 mod counts;
 mod coverage;
+pub mod display;
 mod document;
 mod held_back;
 mod hgrm;
@@ -50,7 +51,6 @@ mod slow;
 mod stage;
 mod stage_list;
 pub mod storage;
-pub mod words;
 
 pub use breakdown::{Band, Breakdown, BreakdownRecorder, StageNanos};
 pub use clients::{ClientEntry, ClientsDocument};
@@ -60,7 +60,7 @@ pub use counts::{Counts, Summary};
 pub use coverage::{Coverage, CoveredBroker, MissingBroker};
 pub use document::{Document, ShardDocument, StageCounts, VERSION};
 pub use held_back::{HeldBackDocument, HeldBackEntry};
-pub use histogram::{LONGEST_NANOS, Latency, SHORTEST_NANOS};
+pub use histogram::{Latency, MAX_NANOS, MIN_NANOS};
 pub use packed::PackedLatency;
 pub use problems::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts};
 pub use replicas::{ReplicaEntry, ReplicasDocument, SingleReplicas, TopicReplicas};

@@ -51,8 +51,8 @@ mod tests {
             Counts::from(&PackedLatency::from(&latency)),
             Counts::default()
         );
-        let mut nanos = crate::SHORTEST_NANOS;
-        while nanos < crate::LONGEST_NANOS {
+        let mut nanos = crate::MIN_NANOS;
+        while nanos < crate::MAX_NANOS {
             latency.record(nanos, 1_000);
             nanos += 1 + nanos / 3_000;
         }

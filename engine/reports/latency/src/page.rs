@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use crate::chart::{Axis, COLOURS, Chart, Line, Scale, Stroke};
+use crate::display::{escape, grouped, micros, percentile};
 use crate::document::stage_rows;
-use crate::words::{escape, grouped, micros, percentile};
 use crate::{Band, Counts, Document, Stage, StageCounts, Summary};
 
 /// The stylesheet of all pages. It follows the reader's light or dark preference.
@@ -33,7 +33,7 @@ pub fn page(documents: &[Document]) -> String {
         title = escape(&title)
     );
     for document in documents {
-        let _ = writeln!(out, "<h2>{}</h2>", escape(&document.time_in_words()));
+        let _ = writeln!(out, "<h2>{}</h2>", escape(&document.describe_window()));
         for line in document.brokers.to_string().lines() {
             let _ = writeln!(out, "<p class=\"soft\">{}</p>", escape(line));
         }
@@ -59,7 +59,7 @@ pub fn page(documents: &[Document]) -> String {
 pub fn chart(stages: &[StageCounts]) -> Chart {
     let shown = stages.iter().filter(|stage| !stage.latency.is_empty());
     let lines = shown.map(|stage| {
-        let (colour, stroke) = look(&stage.stage);
+        let (colour, stroke) = line_style(&stage.stage);
         Line {
             name: stage.stage.clone(),
             colour,
@@ -84,7 +84,7 @@ pub fn chart(stages: &[StageCounts]) -> Chart {
 
 /// Returns a stage's colour and stroke, which are the same in every chart.
 #[must_use]
-pub fn look(stage: &str) -> (usize, Stroke) {
+pub fn line_style(stage: &str) -> (usize, Stroke) {
     // `socket` is grey, as in the console.
     const GREY: usize = COLOURS - 1;
     let index = match Stage::named(stage) {
@@ -100,12 +100,12 @@ pub fn look(stage: &str) -> (usize, Stroke) {
 /// Returns latencies in microseconds at steps that get finer towards 100 %. The maximum is placed
 /// at x equal to the sample count.
 fn by_odds(counts: &Counts) -> Vec<(f64, f64)> {
-    let most = (counts.count() as f64).max(2.0);
-    let steps = (POINTS_PER_HALF * most.log2()).ceil() as u32;
-    let odds = (0..steps).map(|step| (f64::from(step) / POINTS_PER_HALF).exp2().min(most));
+    let max = (counts.count() as f64).max(2.0);
+    let steps = (POINTS_PER_HALF * max.log2()).ceil() as u32;
+    let odds = (0..steps).map(|step| (f64::from(step) / POINTS_PER_HALF).exp2().min(max));
     let us = |odds: f64| counts.quantile(1.0 - 1.0 / odds) as f64 / 1e3;
     let mut points: Vec<_> = odds.map(|odds| (odds, us(odds))).collect();
-    points.push((most, counts.longest() as f64 / 1e3));
+    points.push((max, counts.longest() as f64 / 1e3));
     points
 }
 

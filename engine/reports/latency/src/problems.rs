@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::{age, utc, visible};
+use crate::display::{age, utc, visible};
 
 /// Maximum characters shown of a message. The broker's own messages are no longer than this.
 const SHOWN: usize = 500;
@@ -139,7 +139,7 @@ impl fmt::Display for ProblemsDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.not_ready {
             None => writeln!(f, "ready")?,
-            Some(why) => writeln!(f, "{}", visible(why, SHOWN))?,
+            Some(reason) => writeln!(f, "{}", visible(reason, SHOWN))?,
         }
         if let Some(fault) = &self.disk {
             writeln!(f, "disk: {}", visible(fault, SHOWN))?;
@@ -153,8 +153,8 @@ impl fmt::Display for ProblemsDocument {
         for records in &self.set_aside {
             writeln!(f, "set aside: {}", visible(records, SHOWN))?;
         }
-        for why in &self.certificates {
-            writeln!(f, "certificates: {}", visible(why, SHOWN))?;
+        for reason in &self.certificates {
+            writeln!(f, "certificates: {}", visible(reason, SHOWN))?;
         }
         for expiry in &self.expiring {
             writeln!(f, "expiry: {expiry}")?;

@@ -1,6 +1,6 @@
 //! Logarithmic buckets for tables that are too numerous or too wide for an HdrHistogram.
 
-use crate::LONGEST_NANOS;
+use crate::MAX_NANOS;
 
 /// The first bucket starts at about a microsecond, and also holds all shorter latencies.
 const FIRST_POWER: u32 = 10;
@@ -10,11 +10,11 @@ pub(crate) struct Scale<const BITS: u32>;
 
 impl<const BITS: u32> Scale<BITS> {
     /// The number of buckets.
-    pub(crate) const LEN: usize = ((LONGEST_NANOS.ilog2() + 1 - FIRST_POWER) << BITS) as usize;
+    pub(crate) const LEN: usize = ((MAX_NANOS.ilog2() + 1 - FIRST_POWER) << BITS) as usize;
 
     #[inline]
     pub(crate) fn bucket(nanos: u64) -> usize {
-        let nanos = nanos.clamp(1 << FIRST_POWER, LONGEST_NANOS);
+        let nanos = nanos.clamp(1 << FIRST_POWER, MAX_NANOS);
         let power = nanos.ilog2();
         let part = (nanos >> (power - BITS)) - (1 << BITS);
         ((power - FIRST_POWER) << BITS) as usize + part as usize

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::{age, size};
+use crate::display::{age, size};
 
 /// The diagnostic page that returns a [`StorageDocument`] as JSON.
 pub const PATH: &str = "/storage";
@@ -129,7 +129,7 @@ pub struct TieringTotals {
     pub stalled_partitions: u64,
     /// The cause in the stalled partition with the oldest record.
     pub stall_cause: Option<String>,
-    /// Partitions that refuse appends because their backlog fills the disk.
+    /// Partitions that reject appends because their backlog fills the disk.
     pub refusing_partitions: u64,
     /// Partitions whose reads from a store fail.
     pub unreadable_partitions: u64,
@@ -188,7 +188,7 @@ impl StorageDocument {
             .iter()
             .filter(|it| has_several && it.state != "online");
         let describe = |it: &DirectoryEntry| match &it.failure {
-            Some(why) => format!("directory {} is offline: {why}", it.path),
+            Some(reason) => format!("directory {} is offline: {reason}", it.path),
             None => format!("directory {} is {}", it.path, it.state),
         };
         faulty.map(describe).collect()
@@ -214,14 +214,14 @@ impl StorageDocument {
     #[must_use]
     pub fn store_problems(&self) -> Vec<String> {
         let stores = self.stores.iter().filter_map(|it| {
-            let why = it.failure.as_ref()?;
-            Some(format!("the store {} cannot be used: {why}", it.url))
+            let reason = it.failure.as_ref()?;
+            Some(format!("the store {} cannot be used: {reason}", it.url))
         });
         let count = partitions(self.tiering.unreadable_partitions);
         let reads = self.tiering.read_failure.iter();
-        let reads = reads.map(|why| format!("remote reads fail in {count}: {why}"));
+        let reads = reads.map(|reason| format!("remote reads fail in {count}: {reason}"));
         let backup = self.tiering.backup_failure.iter();
-        let backup = backup.map(|why| format!("metadata backups or purges fail: {why}"));
+        let backup = backup.map(|reason| format!("metadata backups or purges fail: {reason}"));
         stores.chain(reads).chain(backup).collect()
     }
 
@@ -237,11 +237,11 @@ impl StorageDocument {
                 age(totals.backlog_age_ms as f64 / 1e3),
             )
         });
-        let refusing = (totals.refusing_partitions > 0).then(|| {
+        let rejecting = (totals.refusing_partitions > 0).then(|| {
             let count = partitions(totals.refusing_partitions);
             format!("appends to {count} are refused until uploads free disk space")
         });
-        stalled.chain(refusing).collect()
+        stalled.chain(rejecting).collect()
     }
 }
 

@@ -67,12 +67,12 @@ pub enum Error {
 }
 
 impl Error {
-    fn schema(why: impl ToString) -> Self {
-        Self::Schema(shortened(&why.to_string()))
+    fn schema(reason: impl ToString) -> Self {
+        Self::Schema(shortened(&reason.to_string()))
     }
 
-    fn mismatch(why: impl ToString) -> Self {
-        Self::Mismatch(shortened(&why.to_string()))
+    fn mismatch(reason: impl ToString) -> Self {
+        Self::Mismatch(shortened(&reason.to_string()))
     }
 }
 

@@ -239,10 +239,10 @@ fn a_faulty_registry_causes_errors() {
     };
     assert_eq!(error(|_| Value::Null), Error::Unknown);
     assert!(
-        matches!(error(|_| json!("secret")), Error::Unavailable(why) if !why.contains("secret"))
+        matches!(error(|_| json!("secret")), Error::Unavailable(reason) if !reason.contains("secret"))
     );
     assert!(
-        matches!(error(|_| json!({"schema": " ".repeat(1 << 20)})), Error::Schema(why) if why.contains("longer"))
+        matches!(error(|_| json!({"schema": " ".repeat(1 << 20)})), Error::Schema(reason) if reason.contains("longer"))
     );
     let endless = error(|_| {
         let name = fastrand::u64(..).to_string();

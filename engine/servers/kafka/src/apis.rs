@@ -9,7 +9,7 @@
 //! | `none` | None is required. |
 //! | `handler` | The handler or its operation authorizes each resource before looking it up. |
 //! | `cluster(fields)` | The cluster permission in the requirements table. A denial sets the response's `error_code`, and `error_message` if it is listed. |
-//! | `cluster_each(deny)` | The same, for a response with only per-item error codes, which `deny(request, refusal)` builds. |
+//! | `cluster_each(deny)` | The same, for a response with only per-item error codes, which `deny(request, rejection)` builds. |
 //! | `items(authorize)` | `authorize(caller, request)` returns a [`Verdict`]. With `items(authorize, shard)`, the shard is its first argument. |
 //! | `items(authorize) in list` | The same, if `authorize` removes denied items. Their errors are appended to this list of the response. |
 //!
@@ -38,18 +38,18 @@ macro_rules! verdict {
         guard::allow()
     };
     ($api:ident, $shard:ident, $caller:ident, $request:ident, cluster(error_code $(, $message:ident)?)) => {
-        guard::authorize_cluster($caller, ApiKey::$api, |refusal| {
+        guard::authorize_cluster($caller, ApiKey::$api, |rejection| {
             let mut response = Response::$api(Default::default());
             if let Response::$api(body) = &mut response {
-                body.error_code = refusal.code as i16;
-                $(body.$message = Some(refusal.message.clone());)?
+                body.error_code = rejection.code as i16;
+                $(body.$message = Some(rejection.message.clone());)?
             }
             response
         })
     };
     ($api:ident, $shard:ident, $caller:ident, $request:ident, cluster_each($deny:path)) => {
-        guard::authorize_cluster($caller, ApiKey::$api, |refusal| {
-            Response::$api($deny($request, refusal))
+        guard::authorize_cluster($caller, ApiKey::$api, |rejection| {
+            Response::$api($deny($request, rejection))
         })
     };
     ($api:ident, $shard:ident, $caller:ident, $request:ident, items($authorize:path)) => {
@@ -96,10 +96,10 @@ macro_rules! apis {
         }
 
         /// Appends the errors for unauthorized items to the response.
-        pub(super) fn with_refusals(response: Response, refusals: Response) -> Response {
-            match (response, refusals) {
-                $($((Response::$api(mut all), Response::$api(refused)) => {
-                    all.$list.extend(refused.$list);
+        pub(super) fn with_rejections(response: Response, rejections: Response) -> Response {
+            match (response, rejections) {
+                $($((Response::$api(mut all), Response::$api(rejected)) => {
+                    all.$list.extend(rejected.$list);
                     all.into()
                 })?)*
                 (response, _) => response,
@@ -197,7 +197,9 @@ mod tests {
     use std::path::Path;
     use std::{env, fs};
 
-    use millrace_security::requirements::{Need, On, Requirement, Right, When, needs_of};
+    use millrace_security::requirements::{
+        Need, On, RequiredPermission, Requirement, When, required_permissions,
+    };
 
     use super::*;
 
@@ -225,7 +227,7 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             (min, max) if min == max => min.to_string(),
             (min, max) => format!("{min} to {max}"),
         };
-        let permissions = match needs_of(api) {
+        let permissions = match required_permissions(api) {
             Requirement::Nothing => "None".to_owned(),
             Requirement::Broker => "Brokers only".to_owned(),
             Requirement::Needs(needs) => {
@@ -254,7 +256,7 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             When::ChangesPartitions => " (to change the number of partitions)",
             When::ChangesSettings => " (to change the configuration)",
         };
-        let right = |Right { operation, on }: &Right| match on {
+        let right = |RequiredPermission { operation, on }: &RequiredPermission| match on {
             On::Named(kind) => format!("`{operation}` on the {kind}"),
             On::Any(kind) => format!("`{operation}` on any {kind}"),
         };
@@ -288,7 +290,7 @@ The two telemetry APIs are advertised only while a client metrics subscription e
     #[test]
     fn guards_agree_with_the_requirements() {
         for &(api, kind) in GUARDS {
-            let needs_nothing = needs_of(api) == Requirement::Nothing;
+            let needs_nothing = required_permissions(api) == Requirement::Nothing;
             assert_eq!(kind == "none", needs_nothing, "{api:?}");
             let needs_cluster = guard::cluster_permission(api).is_some();
             assert_eq!(kind.starts_with("cluster"), needs_cluster, "{api:?}");

@@ -9,12 +9,12 @@
 //! in a separate queue, followed by that producer's later batches, so that other producers are not
 //! delayed.
 
-use millrace_operations::coordinator::transactions::{InTransaction, admit, refusal_of};
+use millrace_operations::coordinator::transactions::{InTransaction, admit, rejection_of};
 use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::lane::LaneSlot;
 use millrace_shard::partition::{
-    BatchInput, BatchRefusal, Partition, ProducedBatch, ValidationLevel, stamp_of,
+    BatchInput, BatchRejection, Partition, ProducedBatch, ValidationLevel, stamp_of,
 };
 use millrace_shard::shard::Shard;
 use millrace_shard::trace::Reception;
@@ -26,7 +26,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LogId, ProducerId, ProducerStamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_storage::Guard;
 
@@ -59,9 +59,9 @@ pub(super) struct Append {
     /// partition.
     pub(super) behind: Option<(ProducerStamp, ErrorCode)>,
     pub(super) arrival: Arrival,
-    /// Receives the result, under the key `place`.
+    /// Receives the result, under the key `slot`.
     pub(super) append_results: Rc<dyn ResultSink>,
-    pub(super) place: LaneSlot,
+    pub(super) slot: LaneSlot,
     /// Additional memory, if the batch is stored larger than it was sent.
     pub(super) growth: Option<Permit>,
     /// The memory of the request, unless another shard accounts for it.
@@ -124,7 +124,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         .metrics()
         .record_reception(log.topic, append.arrival.reception);
     if let Some((stamp, code)) = append.behind {
-        shard.replicas().refused_sequences.note(log, stamp, code);
+        shard.replicas().rejected_sequences.note(log, stamp, code);
     }
     let Some(append) = shard
         .service::<KafkaShard>()
@@ -137,7 +137,9 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         return;
     };
     let left = match shard.open_partition(log) {
-        Some(partition) if !partition.is_leader() && is_coming(shard, &partition) => Some(append),
+        Some(partition) if !partition.is_leader() && is_becoming_leader(shard, &partition) => {
+            Some(append)
+        }
         Some(partition) if !is_admitted(&partition, &append) => {
             return wait_for_coordinator(shard, append);
         }
@@ -150,7 +152,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
             .appends()
             .begin((log, None), first);
         let server = Rc::clone(shard);
-        shard.spawn(async move { serve_line(&server, log).await });
+        shard.spawn(async move { serve_queue(&server, log).await });
     }
 }
 
@@ -185,8 +187,8 @@ async fn serve_producer(shard: &Rc<Shard>, line: Line) {
     while let Some(mut next) = shard.service::<KafkaShard>().appends().next(line) {
         let partition = match shard.partition(next.log).await {
             Ok(partition) => partition,
-            Err(refusal) => {
-                refuse_in_line(shard, next, refusal);
+            Err(rejection) => {
+                reject_in_sequence(shard, next, rejection);
                 continue;
             }
         };
@@ -200,27 +202,27 @@ async fn serve_producer(shard: &Rc<Shard>, line: Line) {
                 next.guard = guard;
                 append_when_possible(&partition, next, shard.budget()).await;
             }
-            Err(code) => refuse_in_line(shard, next, refusal_of(code)),
+            Err(code) => reject_in_sequence(shard, next, rejection_of(code)),
         }
     }
 }
 
 /// Rejects a batch and records that, so that the producer's following batches are rejected too.
-fn refuse_in_line(shard: &Rc<Shard>, append: Append, refusal: Refusal) {
+fn reject_in_sequence(shard: &Rc<Shard>, append: Append, rejection: Rejection) {
     if let Some(stamp) = stamp_of(&append.batch) {
-        let refused_sequences = &shard.replicas().refused_sequences;
-        refused_sequences.note(append.log, stamp, refusal.code);
+        let rejected_sequences = &shard.replicas().rejected_sequences;
+        rejected_sequences.note(append.log, stamp, rejection.code);
     }
-    refuse(append, refusal);
+    reject(append, rejection);
 }
 
 /// Returns whether this broker is about to become the leader of the partition.
-fn is_coming(shard: &Shard, partition: &Partition) -> bool {
+fn is_becoming_leader(shard: &Shard, partition: &Partition) -> bool {
     partition.is_about_to_lead() || shard.metadata().succeeds(partition.id())
 }
 
 /// Appends the batches queued for a partition until the queue is empty.
-async fn serve_line(shard: &Rc<Shard>, log: LogId) {
+async fn serve_queue(shard: &Rc<Shard>, log: LogId) {
     shard.metadata().succession(log).await;
     let opened = shard.partition(log).await;
     if let Ok(partition) = &opened {
@@ -237,7 +239,7 @@ async fn serve_line(shard: &Rc<Shard>, log: LogId) {
                     false => wait_for_coordinator(shard, next),
                 }
             }
-            Err(refusal) => refuse_in_line(shard, next, refusal.clone()),
+            Err(rejection) => reject_in_sequence(shard, next, rejection.clone()),
         }
     }
 }
@@ -248,7 +250,7 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
     let checked = partition.check_records(&mut next.batch, next.validation, budget);
     match checked.await {
         Ok(growth) => next.growth = growth,
-        Err(refused) => return refuse(next, refused),
+        Err(rejected) => return reject(next, rejected),
     }
     loop {
         let changed = partition.changed();
@@ -265,13 +267,13 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
 
 /// Appends or rejects a batch. Returns it if neither is possible without waiting.
 fn append_to(partition: &Rc<Partition>, mut append: Append) -> Option<Append> {
-    match partition.look_at_records(&mut append.batch, append.validation) {
+    match partition.validate_records(&mut append.batch, append.validation) {
         Some(Ok(())) => {
             append.validation = ValidationLevel::Header;
             append_checked(partition, append)
         }
-        Some(Err(refused)) => {
-            refuse(append, refused);
+        Some(Err(rejected)) => {
+            reject(append, rejected);
             None
         }
         None => Some(append),
@@ -293,7 +295,7 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
         received_at: append.arrival.received_at,
         turn: millrace_runtime::now(),
         completion: Rc::clone(&append.append_results) as _,
-        place: append.place,
+        slot: append.slot,
         acks: append.arrival.acks,
     };
     match partition.append(produced) {
@@ -303,17 +305,17 @@ fn append_checked(partition: &Rc<Partition>, append: Append) -> Option<Append> {
             }
             None
         }
-        Err(refusal) if refusal.code == ErrorCode::ThrottlingQuotaExceeded => Some(append),
-        Err(refusal) => {
-            let refused = partition.blame(refusal, &append.batch);
-            refuse(append, refused);
+        Err(rejection) if rejection.code == ErrorCode::ThrottlingQuotaExceeded => Some(append),
+        Err(rejection) => {
+            let rejected = partition.find_invalid_records(rejection, &append.batch);
+            reject(append, rejected);
             None
         }
     }
 }
 
-fn refuse(append: Append, refused: impl Into<BatchRefusal>) {
+fn reject(append: Append, rejected: impl Into<BatchRejection>) {
     append
         .append_results
-        .set(append.place, refused.into().into());
+        .set(append.slot, rejected.into().into());
 }

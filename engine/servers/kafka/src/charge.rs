@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use millrace_kafka::Request;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::quotas::ClientQuotas;
 
 /// Maximum throttle time for the request time quota, as in Kafka: a slow request is not only the
 /// client's fault.
-const LONGEST_FOR_TIME: Duration = Duration::from_secs(1);
+const MAX_REQUEST_THROTTLE: Duration = Duration::from_secs(1);
 
 /// The quota accounting of one request.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Charge {
     wait: Cell<Duration>,
     /// Whether the client is over its fetch quota, so that a Fetch returns no records.
     withholds_records: bool,
-    /// Whether only a delay can enforce the quota: the request can neither be refused nor answered empty.
+    /// Whether only a delay can enforce the quota: the request can neither be rejected nor answered empty.
     holds_next: Cell<bool>,
 }
 
@@ -33,7 +33,7 @@ impl Charge {
     /// Charges a request of `len` bytes that is about to start.
     pub(super) fn begin(quotas: Rc<ClientQuotas>, request: &Request, len: usize) -> Self {
         let for_time = quotas.time.as_ref().map(|time| time.owed());
-        let mut wait = for_time.unwrap_or_default().min(LONGEST_FOR_TIME);
+        let mut wait = for_time.unwrap_or_default().min(MAX_REQUEST_THROTTLE);
         let (mut withholds_records, mut holds_next) = (false, false);
         match (request, &quotas.produced, &quotas.consumed) {
             (Request::Produce(_), Some(produced), _) => {
@@ -73,7 +73,7 @@ impl Charge {
 
     /// Returns the maximum bytes of records for one Fetch: one second of quota, which keeps the
     /// following throttle time short. A larger batch is returned alone.
-    pub(super) fn most_to_fetch(&self) -> Option<usize> {
+    pub(super) fn max_to_fetch(&self) -> Option<usize> {
         let (_, rate) = self.quotas.consumed.as_ref()?;
         Some(whole(*rate))
     }
@@ -95,7 +95,7 @@ impl Charge {
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`. Older clients treat this error as fatal: see
     /// [`Self::has_changed`].
-    pub(super) fn admit_change(&self) -> Result<(), Refusal> {
+    pub(super) fn admit_change(&self) -> Result<(), Rejection> {
         let Some(mutations) = &self.quotas.mutations else {
             return Ok(());
         };
@@ -108,7 +108,7 @@ impl Charge {
             "controller_mutation_rate is exceeded; retry in {} ms",
             owed.as_millis()
         );
-        Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))
+        Err(Rejection::new(ErrorCode::ThrottlingQuotaExceeded, message))
     }
 
     /// Whether `controller_mutation_rate` applies to the client.
@@ -118,10 +118,10 @@ impl Charge {
 
     /// Charges for created or deleted partitions. A client that does not understand the quota error
     /// is throttled instead.
-    pub(super) fn has_changed(&self, partitions: u32, knows_refusal: bool) {
+    pub(super) fn has_changed(&self, partitions: u32, knows_rejection: bool) {
         if let Some(mutations) = &self.quotas.mutations {
             mutations.spend(f64::from(partitions));
-            if !knows_refusal {
+            if !knows_rejection {
                 self.waits(mutations.owed());
                 self.holds_next.set(true);
             }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_operations::operations::delegation_tokens::LoginKind;
-use millrace_operations::operations::{Caller, CallerIdentity, Intent, Protocol, Rights};
-use millrace_replication::Refusal;
+use millrace_operations::operations::{Caller, CallerIdentity, Intent, Permissions, Protocol};
+use millrace_replication::Rejection;
 use millrace_security::Principal;
-use millrace_security::rules::{Remembered, Rules};
+use millrace_security::rules::{PermissionCache, Rules};
 use millrace_shard::audit::Audit;
 use millrace_shard::lockstep::Lockstep;
 use millrace_shard::partition::ValidationSampler;
@@ -30,7 +30,7 @@ pub(crate) struct RequestContext {
     /// The ACLs, or `None` if everything is allowed.
     pub rules: Option<Arc<Rules>>,
     /// The connection's cached permissions.
-    pub(crate) rights: Rc<RefCell<Remembered>>,
+    pub(crate) permissions: Rc<RefCell<PermissionCache>>,
     /// The audit log.
     pub audit: Rc<Audit>,
     /// The request's quota accounting, or `None` if no quota applies.
@@ -56,7 +56,7 @@ pub(crate) struct RequestContext {
     /// When its last byte arrived.
     pub(crate) received_at: Instant,
     /// Whether the client tolerates held heartbeats.
-    pub(crate) is_patient: bool,
+    pub(crate) tolerates_holds: bool,
     /// Watches for later requests on the same connection.
     pub(crate) behind: LaterRequests,
     /// Decides which of the client's batches are fully validated.
@@ -74,7 +74,7 @@ impl RequestContext {
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
-    pub(super) fn admit_change(&self, intent: Intent, known_from: i16) -> Result<(), Refusal> {
+    pub(super) fn admit_change(&self, intent: Intent, known_from: i16) -> Result<(), Rejection> {
         match &self.charge {
             Some(charge) if intent == Intent::Make && self.version >= known_from => {
                 charge.admit_change()
@@ -109,9 +109,9 @@ impl RequestContext {
             address: self.peer.ip(),
             protocol: Protocol::Kafka,
             listener: self.listener.name(),
-            rights: self.rules.as_deref().map(|rules| Rights {
+            permissions: self.rules.as_deref().map(|rules| Permissions {
                 rules,
-                remembered: Some(&self.rights),
+                permission_cache: Some(&self.permissions),
             }),
             audit: &self.audit,
         }

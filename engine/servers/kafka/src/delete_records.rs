@@ -10,7 +10,7 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_shard::shard::Shard;
 
@@ -24,7 +24,7 @@ pub(super) async fn delete_records(
     context: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         let named = names::find(shard, TopicRef::Name(&topic.name));
         for partition in &topic.partitions {
@@ -32,18 +32,18 @@ pub(super) async fn delete_records(
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|named| named.partition(partition.partition_index));
-            questions.push(log.and_then(|log| Ok((log, before(partition.offset)?))));
+            queries.push(log.and_then(|log| Ok((log, before(partition.offset)?))));
         }
     }
-    let deleted = records::delete_before(shard, &context.caller(), questions).await;
-    let mut answers = deleted.into_iter();
+    let deleted = records::delete_before(shard, &context.caller(), queries).await;
+    let mut responses = deleted.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|requested| {
-            let answer = answers.next().expect("there is one result per partition");
-            let (code, low_watermark) = match answer {
+            let response = responses.next().expect("there is one result per partition");
+            let (code, low_watermark) = match response {
                 Ok(start) => (ErrorCode::None, signed(start.offset)),
-                Err(refusal) => (refusal.code, -1),
+                Err(rejection) => (rejection.code, -1),
             };
             DeleteRecordsPartitionResult {
                 partition_index: requested.partition_index,
@@ -66,11 +66,11 @@ pub(super) async fn delete_records(
 const TO_HIGH_WATERMARK: i64 = -1;
 
 /// Returns the first offset to keep, or `None` for the high watermark.
-fn before(offset: i64) -> Result<Option<Offset>, Refusal> {
+fn before(offset: i64) -> Result<Option<Offset>, Rejection> {
     match (offset, u64::try_from(offset)) {
         (TO_HIGH_WATERMARK, _) => Ok(None),
         (_, Ok(offset)) => Ok(Some(Offset(offset))),
-        _ => Err(Refusal::new(
+        _ => Err(Rejection::new(
             ErrorCode::OffsetOutOfRange,
             "the offset is negative",
         )),

@@ -19,9 +19,9 @@ use super::{apis, cluster, groups};
 pub(super) enum Decoded {
     Request(RequestHeader, Request),
     /// The request cannot be served, but has an error response: correlation id, response, version.
-    Answer(i32, Response, i16),
+    Response(i32, Response, i16),
     /// The request is invalid, and the connection is closed without a response.
-    Refused(RequestError),
+    Rejected(RequestError),
 }
 
 /// Decodes a frame.
@@ -39,9 +39,9 @@ pub(super) fn decode(frame: Bytes) -> Decoded {
                 error_code: ErrorCode::UnsupportedVersion as i16,
                 ..cluster::versions()
             };
-            Decoded::Answer(correlation_id, response.into(), 0)
+            Decoded::Response(correlation_id, response.into(), 0)
         }
-        Err(error) => Decoded::Refused(error),
+        Err(error) => Decoded::Rejected(error),
     }
 }
 

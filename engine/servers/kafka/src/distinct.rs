@@ -24,17 +24,17 @@ pub(super) fn distinct<T, K: Hash>(
 }
 
 /// Returns the items that occur more than once.
-pub(super) fn doubles<T: Eq + Hash>(items: impl Iterator<Item = T>) -> HashSet<T> {
+pub(super) fn duplicates<T: Eq + Hash>(items: impl Iterator<Item = T>) -> HashSet<T> {
     let mut seen = HashSet::default();
-    let mut doubles = HashSet::default();
+    let mut duplicates = HashSet::default();
     for item in items {
         if seen.contains(&item) {
-            doubles.insert(item);
+            duplicates.insert(item);
         } else {
             seen.insert(item);
         }
     }
-    doubles
+    duplicates
 }
 
 #[cfg(test)]
@@ -43,8 +43,8 @@ mod tests {
 
     #[test]
     fn duplicates_are_reported_once() {
-        let doubles = doubles(["a", "b", "a", "a", "c"].into_iter());
-        assert_eq!(doubles, HashSet::from_iter(["a"]));
+        let duplicates = duplicates(["a", "b", "a", "a", "c"].into_iter());
+        assert_eq!(duplicates, HashSet::from_iter(["a"]));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use millrace_kafka::{ApiKey, Request, Response};
 use millrace_shard::budget::{MemoryBudget, Permit};
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::dispatch::{self, Decoded, Reply};
 
@@ -64,7 +64,7 @@ pub(super) async fn decode(frame: Bytes) -> Decoded {
     let items = frame.len() / ITEM_LEN;
     match frame.starts_with(&ApiKey::Produce.key().to_be_bytes()) {
         true => dispatch::decode(frame),
-        false => beside(items, move || dispatch::decode(frame)).await,
+        false => offload(items, move || dispatch::decode(frame)).await,
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn encode(version: i16, correlation_id: i32, reply: Reply) -> R
         return Reply::Response(response);
     };
     let encode = move || dispatch::encode(version, correlation_id, &response);
-    let chunks = Box::pin(beside(items, encode)).await;
+    let chunks = Box::pin(offload(items, encode)).await;
     chunks.map_or(Reply::Close, Reply::Encoded)
 }
 

@@ -44,7 +44,7 @@ impl<'a> Leaders<'a> {
     }
 
     /// Returns the current leader of a partition that failed with `code`, if that helps the client.
-    pub(super) fn instead(
+    pub(super) fn current_leader_hint(
         &mut self,
         code: ErrorCode,
         topic: TopicRef<'_>,

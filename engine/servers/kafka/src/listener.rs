@@ -17,7 +17,7 @@ use millrace_operations::operations::until_secured;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 
 use super::connection::{Connection, Handoff, MovingConnection};
@@ -36,14 +36,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const MAX_JOIN_WAIT: Duration = Duration::from_secs(10);
 
 /// Maximum delay before closing a connection whose address exceeds its connection rate.
-const LONGEST_REFUSAL: Duration = Duration::from_secs(1);
+const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// Idle checks per idle timeout. An idle connection is closed at most an eighth of the timeout
 /// late.
 const IDLE_CHECKS: u32 = 8;
 
 /// Minimum interval between idle checks.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves the Kafka protocol until the shard drains. Each acceptor comes with the index of its
 /// listener. Call this even without listeners, because the other protocols need the token keys.
@@ -51,8 +51,8 @@ pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
     let connections = Rc::clone(shard.service::<KafkaShard>().connections());
     let shards = u64::from(shard.shards().get());
     // `max.connections` is dynamic, so it is checked for each connection instead of here.
-    let most = millrace_config::checks::kafka_connections(&shard.config(), shards, usize::MAX);
-    connections.limit.set(most);
+    let max = millrace_config::checks::kafka_connections(&shard.config(), shards, usize::MAX);
+    connections.limit.set(max);
     for (index, acceptor) in acceptors {
         let listener = Rc::clone(shard.service::<KafkaShard>().listener(index));
         shard.spawn(accept(Rc::clone(shard), listener, acceptor));
@@ -75,7 +75,7 @@ pub struct Connections {
     /// `max.connections` are closed at once.
     limit: Cell<usize>,
     buffers: SocketBuffers,
-    first_opened: Notice,
+    first_opened: Notify,
 }
 
 /// A slot in the connection limits of the accepting shard and of the listener. It is released on
@@ -170,7 +170,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
     or(secured, shard.draining().wait()).await;
     let mut time_slice = TimeSlice::default();
     loop {
-        time_slice.go_on().await;
+        time_slice.proceed().await;
         let accepted = async {
             let accepted = acceptor.accept().await;
             if accepted.is_ok()
@@ -202,7 +202,7 @@ async fn close_waiting_clients(acceptor: &TcpAcceptor) {
     sleep(MAX_JOIN_WAIT).await;
     let mut time_slice = TimeSlice::default();
     loop {
-        time_slice.go_on().await;
+        time_slice.proceed().await;
         if time_slice.awaiting(acceptor.accept()).await.is_err() {
             sleep(ACCEPT_PAUSE).await;
         }
@@ -230,7 +230,7 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
             millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds connection_creation_rate");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.
-                sleep(owed.min(LONGEST_REFUSAL)).await;
+                sleep(owed.min(MAX_REJECTION_DELAY)).await;
                 drop((socket, permit));
             });
             return;
@@ -283,7 +283,7 @@ async fn close_idle(shard: Rc<Shard>, connections: Rc<Connections>) {
     loop {
         connections.some_open().await;
         let limit = shard.config().connections_max_idle.0;
-        sleep((limit / IDLE_CHECKS).max(SHORTEST_PAUSE)).await;
+        sleep((limit / IDLE_CHECKS).max(MIN_PAUSE)).await;
         let now = millrace_runtime::now();
         let all: Vec<_> = {
             let all = connections.all.borrow();

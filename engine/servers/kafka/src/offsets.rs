@@ -12,14 +12,14 @@ use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records::{self, Position};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
 use super::cluster::{epoch, signed_epoch};
 use super::context::RequestContext;
-use super::distinct::doubles;
+use super::distinct::duplicates;
 use super::fetch::{isolation, signed};
 use super::guard::{self, Verdict};
 
@@ -48,12 +48,12 @@ pub(super) async fn list(
 ) -> ListOffsetsResponse {
     let version = context.version;
     let isolation = isolation(request.isolation_level);
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     let all = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| (topic.name.as_str(), partition.partition_index))
     });
-    let doubles = doubles(all);
+    let duplicates = duplicates(all);
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
@@ -63,11 +63,11 @@ pub(super) async fn list(
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|named| named.partition(partition.partition_index));
-            let is_double = doubles.contains(&(topic.name.as_str(), partition.partition_index));
-            questions.push(log.and_then(|log| {
+            let is_double = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
+            queries.push(log.and_then(|log| {
                 if is_double {
                     let message = "the partition is in the request twice";
-                    return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                    return Err(Rejection::new(ErrorCode::InvalidRequest, message));
                 }
                 check_timestamp(partition.timestamp, version)?;
                 let position = position(partition.timestamp);
@@ -80,16 +80,16 @@ pub(super) async fn list(
         .filter(|it| *it > 0)
         .map(Duration::from_millis);
     let found =
-        records::find_offsets_within(shard, &context.caller(), isolation, questions, timeout).await;
-    let mut answers = found.into_iter();
+        records::find_offsets_within(shard, &context.caller(), isolation, queries, timeout).await;
+    let mut responses = found.into_iter();
     let mut partition = |requested: &ListOffsetsPartition| {
-        let answer = answers.next().expect("there is one result per partition");
-        let (error_code, found) = match answer {
+        let response = responses.next().expect("there is one result per partition");
+        let (error_code, found) = match response {
             Ok(found) => (ErrorCode::None, found),
-            Err(refusal) if refusal.code == ErrorCode::OffsetNotAvailable => {
+            Err(rejection) if rejection.code == ErrorCode::OffsetNotAvailable => {
                 (not_available(version), None)
             }
-            Err(refusal) => (refusal.code, None),
+            Err(rejection) => (rejection.code, None),
         };
         ListOffsetsPartitionResponse {
             partition_index: requested.partition_index,
@@ -124,7 +124,7 @@ fn not_available(version: i16) -> ErrorCode {
     }
 }
 
-fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
+fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Rejection> {
     let first = match timestamp {
         MAX_TIMESTAMP => FIRST_WITH_MAX_TIMESTAMP,
         EARLIEST_LOCAL => FIRST_WITH_EARLIEST_LOCAL,
@@ -135,7 +135,7 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), Refusal> {
     };
     match version >= first {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(Rejection::new(
             ErrorCode::UnsupportedVersion,
             "this special timestamp is not supported in this API version",
         )),
@@ -161,7 +161,7 @@ pub(super) async fn for_leader_epoch(
     context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
@@ -174,18 +174,18 @@ pub(super) async fn for_leader_epoch(
             // Treat a negative epoch as one that never occurs.
             let requested = epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX));
             let current = epoch(partition.current_leader_epoch);
-            questions.push(log.map(|log| (log, (requested, current))));
+            queries.push(log.map(|log| (log, (requested, current))));
         }
     }
-    let found = records::find_ends_of_epochs(shard, &context.caller(), questions).await;
-    let mut answers = found.into_iter();
+    let found = records::find_ends_of_epochs(shard, &context.caller(), queries).await;
+    let mut responses = found.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|requested| {
-            let answer = answers.next().expect("there is one result per partition");
-            let (code, found) = match answer {
+            let response = responses.next().expect("there is one result per partition");
+            let (code, found) = match response {
                 Ok(found) => (ErrorCode::None, found),
-                Err(refusal) => (refusal.code, None),
+                Err(rejection) => (rejection.code, None),
             };
             EpochEndOffset {
                 error_code: code as i16,
@@ -231,7 +231,7 @@ pub(super) fn authorize_for_leader_epoch(
 ) -> Verdict {
     let allows_all = caller.can(Operation::ClusterAction, Resource::CLUSTER);
     let denied = guard::take(&mut request.topics, |it| {
-        allows_all || caller.has_right(Operation::Describe, Resource::topic(&it.topic))
+        allows_all || caller.has_permission(Operation::Describe, Resource::topic(&it.topic))
     });
     let topics = guard::each(denied, |topic| OffsetForLeaderTopicResult {
         partitions: guard::each(topic.partitions, |it| EpochEndOffset {

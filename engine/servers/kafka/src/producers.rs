@@ -27,7 +27,7 @@ pub(super) async fn init(
     context: &RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refused = |code: ErrorCode| InitProducerIdResponse {
+    let rejected = |code: ErrorCode| InitProducerIdResponse {
         error_code: code_for(Api::InitProducerId, context.version, code) as i16,
         producer_epoch: Producer::NONE.epoch.0,
         ..Default::default()
@@ -35,7 +35,7 @@ pub(super) async fn init(
     let given = producer(request.producer_id, request.producer_epoch);
     // Id and epoch must be both set or both unset.
     if (given.id == Producer::NONE.id) != (given.epoch == Producer::NONE.epoch) {
-        return refused(ErrorCode::InvalidRequest);
+        return rejected(ErrorCode::InvalidRequest);
     }
     let caller = context.caller();
     let Some(transactional_id) = request.transactional_id else {
@@ -44,7 +44,7 @@ pub(super) async fn init(
                 producer_id: id.0,
                 ..Default::default()
             },
-            Err(refusal) => refused(refusal.code),
+            Err(rejection) => rejected(rejection.code),
         };
     };
     let init = Request::Init(InitProducer {
@@ -58,8 +58,8 @@ pub(super) async fn init(
             producer_epoch: producer.epoch.0,
             ..Default::default()
         },
-        Response::Failed(code) => refused(code),
-        _ => refused(ErrorCode::UnknownServerError),
+        Response::Failed(code) => rejected(code),
+        _ => rejected(ErrorCode::UnknownServerError),
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn describe(
     context: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partition_indexes.len()).await;
@@ -79,25 +79,25 @@ pub(super) async fn describe(
                 .as_ref()
                 .map_err(Clone::clone)
                 .and_then(|named| named.partition(*index));
-            questions.push(log.map(|log| (log, ())));
+            queries.push(log.map(|log| (log, ())));
         }
     }
-    let answers = producers::describe(shard, &context.caller(), questions).await;
-    let mut answers = answers.into_iter();
+    let responses = producers::describe(shard, &context.caller(), queries).await;
+    let mut responses = responses.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         pace.steps(topic.partition_indexes.len()).await;
         let partitions = topic.partition_indexes.iter().map(|&partition_index| {
-            match answers.next().expect("there is one result per partition") {
+            match responses.next().expect("there is one result per partition") {
                 Ok(producers) => DescribeProducersPartitionResponse {
                     partition_index,
                     active_producers: producers.into_iter().map(state).collect(),
                     ..Default::default()
                 },
-                Err(refusal) => DescribeProducersPartitionResponse {
+                Err(rejection) => DescribeProducersPartitionResponse {
                     partition_index,
-                    error_code: refusal.code as i16,
-                    error_message: Some(refusal.message),
+                    error_code: rejection.code as i16,
+                    error_message: Some(rejection.message),
                     ..Default::default()
                 },
             }
@@ -130,7 +130,7 @@ pub(super) fn authorize_init(caller: &Caller<'_>, request: &InitProducerIdReques
     let id = request.transactional_id.as_deref();
     match id.map_or(Ok(()), |id| guard::may_write_transaction(caller, id)) {
         Ok(()) => guard::allow(),
-        Err(error_code) => guard::refuse(InitProducerIdResponse {
+        Err(error_code) => guard::reject(InitProducerIdResponse {
             error_code,
             producer_epoch: -1,
             ..Default::default()

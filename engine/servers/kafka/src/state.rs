@@ -9,7 +9,7 @@ use millrace_config::config::Config;
 use millrace_latency::ClientEntry;
 use millrace_replication::cluster::Changed;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
-use millrace_shard::refused_sequences::RefusedSequences;
+use millrace_shard::refused_sequences::RejectedSequences;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::exchange::Exchange;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
@@ -48,7 +48,7 @@ pub struct KafkaShard {
     issuer: Issuer,
     telemetry: Telemetry,
     /// Producers with batches rejected for an unknown partition, by topic and partition index.
-    unplaced: RefusedSequences<(String, i32)>,
+    unplaced: RejectedSequences<(String, i32)>,
     /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
     produce_buffers: ProduceBuffers,
@@ -79,7 +79,7 @@ impl KafkaShard {
             share_sessions,
             issuer: Issuer::default(),
             telemetry: Telemetry::default(),
-            unplaced: RefusedSequences::default(),
+            unplaced: RejectedSequences::default(),
             last_frame: Cell::default(),
             produce_buffers: ProduceBuffers::default(),
         }
@@ -206,7 +206,7 @@ impl KafkaShard {
     }
 
     /// Producers that sent to a partition before this broker knew of it.
-    pub(crate) fn unplaced(&self) -> &RefusedSequences<(String, i32)> {
+    pub(crate) fn unplaced(&self) -> &RejectedSequences<(String, i32)> {
         &self.unplaced
     }
 

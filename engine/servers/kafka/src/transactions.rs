@@ -27,7 +27,7 @@ use millrace_operations::coordinator::groups::Groups;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::transactions;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -90,8 +90,8 @@ async fn add_or_verify(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let caller = context.caller();
     let id = Resource::transactional_id(&request.transactional_id);
-    if let Err(refusal) = caller.may(Operation::Write, id) {
-        return topic_results(request.topics, |_, _| refusal.code);
+    if let Err(rejection) = caller.may(Operation::Write, id) {
+        return topic_results(request.topics, |_, _| rejection.code);
     }
     let check = |topic: &str, partition: i32| {
         let named = names::find(shard, TopicRef::Name(topic))?;
@@ -109,7 +109,7 @@ async fn add_or_verify(
             if checked.is_ok() {
                 partitions.insert(&topic.name, partition.cast_unsigned());
             }
-            errors.push(checked.err().map(|refusal| refusal.code));
+            errors.push(checked.err().map(|rejection| rejection.code));
         }
     }
     if errors.iter().any(Option::is_some) {
@@ -290,7 +290,7 @@ pub(super) fn authorize_add_offsets(
     let allowed = guard::may_write_transaction(caller, &request.transactional_id);
     match allowed.and_then(|()| guard::may_read_group(caller, &request.group_id)) {
         Ok(()) => guard::allow(),
-        Err(error_code) => guard::refuse(AddOffsetsToTxnResponse {
+        Err(error_code) => guard::reject(AddOffsetsToTxnResponse {
             error_code,
             ..Default::default()
         }),
@@ -301,7 +301,7 @@ pub(super) fn authorize_add_offsets(
 pub(super) fn authorize_end(caller: &Caller<'_>, request: &EndTxnRequest) -> Verdict {
     match guard::may_write_transaction(caller, &request.transactional_id) {
         Ok(()) => guard::allow(),
-        Err(error_code) => guard::refuse(EndTxnResponse {
+        Err(error_code) => guard::reject(EndTxnResponse {
             error_code,
             ..Default::default()
         }),
@@ -311,14 +311,14 @@ pub(super) fn authorize_end(caller: &Caller<'_>, request: &EndTxnRequest) -> Ver
 /// Builds the response to an unauthorized WriteTxnMarkers request.
 pub(super) fn deny_write_markers(
     request: &WriteTxnMarkersRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> WriteTxnMarkersResponse {
     let topic = |it: &WritableTxnMarkerTopic| WritableTxnMarkerTopicResult {
         name: it.name.clone(),
         partitions: (it.partition_indexes.iter())
             .map(|partition_index| WritableTxnMarkerPartitionResult {
                 partition_index: *partition_index,
-                error_code: refusal.code as i16,
+                error_code: rejection.code as i16,
             })
             .collect(),
     };

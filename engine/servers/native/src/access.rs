@@ -5,23 +5,23 @@ use std::net::IpAddr;
 use millrace_model::ErrorCode;
 use millrace_operations::operations::users::{self, Role};
 use millrace_operations::operations::{Caller, rules};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Acl;
 use millrace_security::Principal;
 use millrace_security::native::{
-    explanation_to_wire, filter_from_wire, passwords_from_wire, right_from_wire, rule_from_wire,
-    rule_to_wire,
+    explanation_to_wire, filter_from_wire, passwords_from_wire, permission_from_wire,
+    rule_from_wire, rule_to_wire,
 };
 use millrace_security::rules::{Resource, Subject};
 use millrace_shard::shard::Shard;
 use millrace_wire::{AccessAsk, AccessTold, Response, UserEntry};
 
 /// Handles one request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Shard,
     caller: &Caller<'_>,
     request: AccessAsk,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let response = match request {
         AccessAsk::ListUsers => AccessTold::Users(list(shard, caller)?),
         AccessAsk::CreateUser {
@@ -62,7 +62,7 @@ pub(super) async fn answer(
             resource,
             name,
         } => {
-            let (operation, kind) = right_from_wire(operation, resource)?;
+            let (operation, kind) = permission_from_wire(operation, resource)?;
             let principal: Principal = principal.parse().map_err(invalid)?;
             let address: Option<IpAddr> = address
                 .map(|text| text.parse())
@@ -81,7 +81,7 @@ pub(super) async fn answer(
     Ok(Response::Access(Box::new(response)))
 }
 
-fn list(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<UserEntry>, Refusal> {
+fn list(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<UserEntry>, Rejection> {
     let entry = |name: String| {
         let logins = users::logins(shard, caller, &name)?;
         Ok(UserEntry {
@@ -96,6 +96,6 @@ fn list(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<UserEntry>, Refusal> {
         .collect()
 }
 
-fn invalid(error: impl std::fmt::Display) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, error.to_string())
+fn invalid(error: impl std::fmt::Display) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, error.to_string())
 }

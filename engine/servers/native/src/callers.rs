@@ -15,9 +15,10 @@ use millrace_config::config::Security;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_operations::operations::{
-    Caller, CallerIdentity, Protocol, Rights, awaited_security, is_secured, names, until_secured,
+    Caller, CallerIdentity, Permissions, Protocol, awaited_security, is_secured, names,
+    until_secured,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::Principal;
@@ -66,7 +67,7 @@ impl CallerState {
             address: self.address,
             protocol: Protocol::Native,
             listener: QUIC_LISTENER,
-            rights: self.rules.as_deref().map(Rights::of),
+            permissions: self.rules.as_deref().map(Permissions::of),
             audit: &self.audit,
         }
     }
@@ -110,7 +111,7 @@ pub(super) fn visible_cluster_id(shard: &Shard, caller: &Caller<'_>) -> String {
 ///
 /// # Errors
 /// A retriable error that names what the broker is waiting for.
-pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Refusal> {
+pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Rejection> {
     shard.check_joined()?;
     if is_secured(shard) {
         return Ok(());
@@ -118,7 +119,7 @@ pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Refusal> {
     Box::pin(or(until_secured(shard), sleep(SECURING_TIME))).await;
     awaited_security(shard).map_or(Ok(()), |missing| {
         let message = format!("{missing}; try another broker or retry later");
-        Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+        Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
     })
 }
 
@@ -140,7 +141,7 @@ pub(super) struct Need<'a> {
 
 impl Need<'_> {
     /// Checks that the caller has this permission.
-    pub(super) fn check(&self, shard: &Shard, caller: &Caller<'_>) -> Result<(), Refusal> {
+    pub(super) fn check(&self, shard: &Shard, caller: &Caller<'_>) -> Result<(), Rejection> {
         if let Some(id) = self.transactional_id {
             caller.may(Operation::Write, Resource::transactional_id(id))?;
         }
@@ -153,11 +154,11 @@ impl Need<'_> {
             let changed = shard.access().changed();
             let rules = rules_for(shard, caller);
             let caller = Caller {
-                rights: rules.as_deref().map(Rights::of),
+                permissions: rules.as_deref().map(Permissions::of),
                 ..*caller
             };
-            if let Err(refusal) = self.check(shard, &caller) {
-                return AbortReason::Reset(refusal.code);
+            if let Err(rejection) = self.check(shard, &caller) {
+                return AbortReason::Reset(rejection.code);
             }
             changed.await;
         }

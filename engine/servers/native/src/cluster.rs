@@ -6,7 +6,7 @@ use millrace_controller::ControllerStatus;
 use millrace_model::{BrokerId, ErrorCode, LogId};
 use millrace_operations::observe::{ClusterSummary, cluster_summary, count_partition};
 use millrace_operations::operations::{Caller, cluster, directories, pins};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     BrokerState, Cluster, ClusterTopic, ElectionKind, MetadataSummary, Partition, VOTER_ALIVE_MS,
     VoterChange,
@@ -22,11 +22,11 @@ use millrace_wire::{
 use super::control::broker_to_wire;
 
 /// Handles one request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: ClusterAsk,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let response = match request {
         ClusterAsk::Describe => {
             let status = cluster::status(shard, caller).await?;
@@ -52,7 +52,7 @@ async fn change(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: ClusterAsk,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     match request {
         ClusterAsk::AddVoter { broker } => {
             cluster::change_voters(shard, caller, VoterChange::Add(broker)).await
@@ -73,10 +73,11 @@ async fn change(
         ClusterAsk::Pin { topic, pinned } => pins::set(shard, caller, topic, pinned).await,
         ClusterAsk::ElectPreferred { logs } => {
             let elected = cluster::elect(shard, caller, ElectionKind::Preferred, &logs).await;
-            let is_needless = |refusal: &Refusal| refusal.code == ErrorCode::ElectionNotNeeded;
-            let mut refused = elected.into_iter().filter_map(Result::err);
-            refused
-                .find(|refusal| !is_needless(refusal))
+            let is_needless =
+                |rejection: &Rejection| rejection.code == ErrorCode::ElectionNotNeeded;
+            let mut rejected = elected.into_iter().filter_map(Result::err);
+            rejected
+                .find(|rejection| !is_needless(rejection))
                 .map_or(Ok(()), Err)
         }
         ClusterAsk::Describe | ClusterAsk::Voters | ClusterAsk::Compare => Ok(()),
@@ -140,7 +141,7 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     let membership = &quorum.membership;
     let voters = membership.voters.iter().map(member(true));
     let learners = membership.learners.iter().map(member(false));
-    let (partitions, unhealthy) = look_over(shard, &cluster).await;
+    let (partitions, unhealthy) = inspect(shard, &cluster).await;
     let mut brokers = broker_statuses(&cluster, &cluster_summary(shard, &cluster).await);
     if shard.check_joined().is_err() {
         // The image is from an earlier broker epoch, in which this broker was active.
@@ -180,15 +181,15 @@ fn broker_statuses(cluster: &Cluster, summary: &ClusterSummary) -> Vec<BrokerSta
         .collect()
 }
 
-async fn look_over(shard: &Shard, cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
+async fn inspect(shard: &Shard, cluster: &Cluster) -> (PartitionCounts, Vec<TroubledPartition>) {
     let mut pace = shard.pace();
     let mut counts = PartitionCounts::default();
     let mut unhealthy = Vec::new();
     for topic in cluster.topics() {
-        let least = cluster.min_in_sync(topic);
+        let min = cluster.min_in_sync(topic);
         for (log, partition) in topic.logs() {
             pace.step().await;
-            let problem = count_partition(partition, least, &mut counts);
+            let problem = count_partition(partition, min, &mut counts);
             if let Some(problem) = problem.filter(|_| unhealthy.len() < MAX_TROUBLED_PARTITIONS) {
                 unhealthy.push(partition_to_wire(topic, log, partition, problem));
             }

@@ -16,7 +16,7 @@ use millrace_net::transport::Connection;
 use millrace_replication::cluster::Changed;
 use millrace_shard::clock;
 use millrace_shard::metrics::{Counter, ShardMetrics};
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::{Connected, Service, ServiceFuture};
 use millrace_wire::{GroupHeartbeat, GroupRequest, Request};
@@ -46,7 +46,7 @@ pub(super) struct NativeConnection {
     streams: Cell<u64>,
     /// Streams whose opening message has not arrived yet.
     opening: Cell<usize>,
-    opened: Notice,
+    opened: Notify,
     ended: Cell<u64>,
     /// The client id, if the client has sent one.
     client_id: RefCell<Option<Rc<str>>>,
@@ -83,7 +83,7 @@ impl Service for NativeConnections {
     }
 
     fn minute_over(&self) -> ServiceFuture<'_, ()> {
-        Box::pin(self.look())
+        Box::pin(self.sample_activity())
     }
 
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
@@ -116,7 +116,7 @@ impl NativeConnections {
             started_at: now,
             streams: Cell::new(0),
             opening: Cell::new(0),
-            opened: Notice::default(),
+            opened: Notify::default(),
             ended: Cell::new(0),
             client_id: RefCell::default(),
             member: RefCell::default(),
@@ -140,13 +140,13 @@ impl NativeConnections {
     }
 
     /// Samples the activity of all connections.
-    async fn look(&self) {
+    async fn sample_activity(&self) {
         let mut time_slice = TimeSlice::default();
         for connection in self.alive() {
             if let Some(connection) = connection.upgrade() {
-                connection.look(millrace_runtime::now());
+                connection.sample_activity(millrace_runtime::now());
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
     }
 
@@ -157,7 +157,7 @@ impl NativeConnections {
             if let Some(connection) = connection.upgrade() {
                 entries.push(connection.describe(shard));
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         entries
     }
@@ -252,7 +252,7 @@ impl NativeConnection {
     }
 
     /// Records whether data has passed since the last sample. Keep-alives do not count.
-    fn look(&self, now: Instant) {
+    fn sample_activity(&self, now: Instant) {
         let stats = self.connection.stats();
         let frames = stats.frame_rx.stream + stats.frame_tx.stream;
         if frames != self.moved.get().0 {
@@ -277,7 +277,7 @@ impl NativeConnection {
 
     fn describe(&self, shard: &Shard) -> Connected {
         let now = millrace_runtime::now();
-        self.look(now);
+        self.sample_activity(now);
         let stats = self.connection.stats();
         let member = self.member.borrow();
         let (client_id, group) = member.clone().unzip();

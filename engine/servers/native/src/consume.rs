@@ -20,10 +20,10 @@ use millrace_model::{ErrorCode, Offset};
 use millrace_net::transport::SendStream;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::fetch::{self, Cursor, Opened};
-use millrace_operations::operations::names::{Operation, refuse_companion};
+use millrace_operations::operations::names::{Operation, reject_companion};
 use millrace_operations::operations::readers::{ConsumeOptions, Isolation, ReadSource};
 use millrace_operations::operations::records::Position;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::pages::Frames;
@@ -36,7 +36,7 @@ use super::callers::Need;
 use super::delivery::Delivery;
 use super::forward;
 use super::quotas::QuotaMeter;
-use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::stream::{AbortReason, Incoming, finish, reject, reset, send_message, until_drain};
 
 /// Bytes read from the log at a time; a larger frame is read alone. Large enough for full device
 /// speed, small enough for fairness between streams.
@@ -98,9 +98,9 @@ pub(super) async fn serve(
 ) {
     let source = match open_source(&shard, open, reading(kind)).await {
         Ok(source) => source,
-        Err(refusal) => {
-            incoming.stop(refusal.code);
-            return refuse(&mut send, refusal).await;
+        Err(rejection) => {
+            incoming.stop(rejection.code);
+            return reject(&mut send, rejection).await;
         }
     };
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
@@ -134,8 +134,8 @@ async fn open_source(
     shard: &Rc<Shard>,
     open: ConsumeOpen,
     reads: ConsumeOptions,
-) -> Result<Source, Refusal> {
-    refuse_companion(open.log)?;
+) -> Result<Source, Rejection> {
+    reject_companion(open.log)?;
     if shard.owns(open.log) {
         shard.metrics().count(Counter::StreamsOwned);
         let partition = reads.source.replica(shard, open.log).await?;
@@ -194,7 +194,7 @@ async fn relay(
         };
         let next = async {
             let run = link.run().await;
-            spending.paid().await;
+            spending.wait_for_quota().await;
             run.map_err(AbortReason::Reset)
         };
         let run = or(next, gone).await?;
@@ -209,7 +209,7 @@ pub(super) async fn resolve(
     from: OffsetSpec,
     reads: ConsumeOptions,
     on_owning_shard: bool,
-) -> Result<ConsumeOpened, Refusal> {
+) -> Result<ConsumeOpened, Rejection> {
     let Opened {
         start,
         log_start,
@@ -306,7 +306,7 @@ impl FrameSink for QuicSink<'_> {
             spending, stopped, ..
         } = self;
         let paid = async {
-            spending.paid().await;
+            spending.wait_for_quota().await;
             Ok(())
         };
         let gone = async {

@@ -16,11 +16,11 @@ use millrace_operations::operations::settings::{self, Subject};
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_operations::operations::{Caller, Intent, broker_settings};
 use millrace_operations::queues::{append_dead_letters, append_letters};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Broker, BrokerState, ClusterTopic, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_shard::metrics::{Counter, Exposition};
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::recovery;
 use millrace_shard::shard::{Shard, overrides, topic_settings_of};
 use millrace_wire::{
@@ -35,7 +35,7 @@ use super::connections::NativeConnection;
 use super::consume::position;
 use super::groups;
 use super::metadata;
-use super::stream::{AbortReason, finish, refuse, reset};
+use super::stream::{AbortReason, finish, reject, reset};
 use super::transactions;
 
 /// Handles one request and ends its stream.
@@ -47,8 +47,8 @@ pub(super) async fn serve(
     send: SendStream,
 ) {
     let response = match caller.broker().and_then(|_| legacy::decode(&request)) {
-        Some(request) => super::peers::answer(&shard, &caller, request).await,
-        None => answer(&shard, &caller, from, request).await,
+        Some(request) => super::peers::respond(&shard, &caller, request).await,
+        None => handle_request(&shard, &caller, from, request).await,
     };
     respond(&shard, response, send).await;
 }
@@ -56,25 +56,25 @@ pub(super) async fn serve(
 /// Sends a response and ends its stream.
 pub(super) async fn respond(
     shard: &Shard,
-    response: Result<Response, Refusal>,
+    response: Result<Response, Rejection>,
     mut send: SendStream,
 ) {
     let encoded = async {
         let response = response?;
-        let encoding = beside(items(&response), move || {
+        let encoding = offload(items(&response), move || {
             encode(StreamKind::Control, &response)
         });
         let too_long =
-            |error| Refusal::new(ErrorCode::MessageTooLarge, format!("the response: {error}"));
+            |error| Rejection::new(ErrorCode::MessageTooLarge, format!("the response: {error}"));
         encoding.await.map_err(too_long)
     };
     let encoded = encoded.await;
     shard.metrics().count(Counter::Requests);
     let bytes = match encoded {
         Ok(bytes) => bytes,
-        Err(refusal) => {
+        Err(rejection) => {
             shard.metrics().count(Counter::RequestErrors);
-            return refuse(&mut send, refusal).await;
+            return reject(&mut send, rejection).await;
         }
     };
     match send.write_chunk(bytes).await.map_err(AbortReason::from) {
@@ -110,12 +110,12 @@ fn items(response: &Response) -> usize {
     }
 }
 
-async fn answer(
+async fn handle_request(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     from: &NativeConnection,
     request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     match request {
         Request::Metadata { topics } => {
             shard.suspicions_resolved().await;
@@ -168,27 +168,29 @@ async fn answer(
             let text = observe::metrics(shard, Exposition::OpenMetrics).await;
             text.map(Response::Text)
         }
-        Request::Group(request) => groups::answer(shard, caller, *request).await,
+        Request::Group(request) => groups::respond(shard, caller, *request).await,
         Request::Observe { path } => {
             let about = observe::problems_topic(&path).map_or(Resource::CLUSTER, Resource::topic);
             caller.may(Operation::Describe, about)?;
             observe(shard, caller, &path).await
         }
-        Request::Cluster(requested) => cluster::answer(shard, caller, requested).await,
+        Request::Cluster(requested) => cluster::respond(shard, caller, requested).await,
         Request::Transaction(request) => {
-            let response = transactions::answer(shard, caller, *request).await?;
+            let response = transactions::respond(shard, caller, *request).await?;
             Ok(Response::Transaction(Box::new(response)))
         }
         Request::Queue(request) => {
-            let response = Box::pin(super::queues::answer(shard, caller, *request)).await?;
+            let response = Box::pin(super::queues::respond(shard, caller, *request)).await?;
             Ok(Response::Queue(Box::new(response)))
         }
-        Request::Restore(request) => Box::pin(backup::answer_json(shard, caller, &request))
+        Request::Restore(request) => Box::pin(backup::respond_json(shard, caller, &request))
             .await
             .map(Response::Text),
-        Request::Mirror(request) => millrace_operations::mirror::answer(shard, caller, &request)
-            .await
-            .map(Response::Text),
+        Request::Mirror(request) => {
+            millrace_operations::mirror::handle_request(shard, caller, &request)
+                .await
+                .map(Response::Text)
+        }
         Request::Logs(request) => {
             match *request {
                 LogRequest::Scrub { .. } => caller.may(Operation::Alter, Resource::CLUSTER)?,
@@ -198,7 +200,7 @@ async fn answer(
             let response = recovery::respond(shard, *request).await?;
             Ok(Response::Logs(Box::new(response)))
         }
-        Request::Access(requested) => access::answer(shard, caller, *requested).await,
+        Request::Access(requested) => access::respond(shard, caller, *requested).await,
         // Login state belongs to the connection.
         Request::Login(message) => from.login().step(shard, from.connection(), &message).await,
         // The connection has already recorded the client id.
@@ -245,7 +247,7 @@ async fn alter_topic(
     name: String,
     partitions: Option<u32>,
     configs: Vec<(String, Option<String>)>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let changes_settings = !configs.is_empty() || partitions.is_none();
     let is_known = topics::describe(shard, caller, &name).is_ok();
     if let Some(total) = partitions.filter(|_| changes_settings && is_known) {
@@ -286,7 +288,7 @@ async fn delete_records(
     caller: &Caller<'_>,
     log: LogId,
     before: Option<Offset>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let deleted = records::delete_before(shard, caller, vec![Ok((log, before))]).await;
     only(deleted).map(offset_to_wire)
 }
@@ -296,7 +298,7 @@ async fn list_offset(
     caller: &Caller<'_>,
     log: LogId,
     at: OffsetSpec,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let mut found = find_offset(shard, caller, log, position(at)).await?;
     if found.is_none() {
         // No record is that recent, so return the end of the log.
@@ -318,14 +320,14 @@ async fn find_offset(
     caller: &Caller<'_>,
     log: LogId,
     position: Position,
-) -> Result<Option<FoundOffset>, Refusal> {
-    let question = vec![Ok((log, (position, None)))];
-    only(records::find_offsets(shard, caller, Isolation::Committed, question).await)
+) -> Result<Option<FoundOffset>, Rejection> {
+    let query = vec![Ok((log, (position, None)))];
+    only(records::find_offsets(shard, caller, Isolation::Committed, query).await)
 }
 
 /// Returns the result of a single query.
-fn only<T>(mut answers: Vec<Result<T, Refusal>>) -> Result<T, Refusal> {
-    answers.pop().expect("there is one result per query")
+fn only<T>(mut responses: Vec<Result<T, Rejection>>) -> Result<T, Rejection> {
+    responses.pop().expect("there is one result per query")
 }
 
 fn partition_to_wire(log: LogId, status: &PartitionStatus) -> PartitionState {
@@ -341,7 +343,7 @@ fn partition_to_wire(log: LogId, status: &PartitionStatus) -> PartitionState {
     }
 }
 
-async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Refusal> {
+async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Rejection> {
     let id = records::new_producer(shard, caller).await?;
     Ok(Response::ProducerId {
         id,
@@ -349,7 +351,11 @@ async fn producer_id(shard: &Shard, caller: &Caller<'_>) -> Result<Response, Ref
     })
 }
 
-async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<Response, Refusal> {
+async fn observe(
+    shard: &Rc<Shard>,
+    caller: &Caller<'_>,
+    path: &str,
+) -> Result<Response, Rejection> {
     if path == "/settings" {
         let overrides = Box::pin(broker_settings::overrides_json(shard, caller));
         return overrides.await.map(Response::Text);
@@ -364,8 +370,8 @@ async fn observe(shard: &Rc<Shard>, caller: &Caller<'_>, path: &str) -> Result<R
                 PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
                 PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
                 PageError::Peer(_) => ErrorCode::UnknownServerError,
-                PageError::Shard(refusal) => refusal.code,
+                PageError::Shard(rejection) => rejection.code,
             };
-            Refusal::new(code, unseen.to_string())
+            Rejection::new(code, unseen.to_string())
         })
 }

@@ -11,9 +11,9 @@ use millrace_groups::{GroupState, GroupType};
 use millrace_model::{ErrorCode, TransactionFlow};
 use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_operations::operations::{self, Caller};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_wire::{
     AssignedPartitions, CommittedOffset, DescribedGroup, DescribedMember, GroupAssignment,
     GroupCommit, GroupHeartbeat, GroupOffset, GroupRequest, GroupResponse, ListedGroup,
@@ -32,17 +32,17 @@ const LINE_LEN: usize = 64;
 pub(super) const MAX_CLIENT_ID_CHARS: usize = 1024;
 
 /// Handles one request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: GroupRequest,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     let client_id = client_id(&request);
     let caller = Caller {
         client_id: Some(&client_id),
         ..*caller
     };
-    let wanted = AnswerScope::of(&request);
+    let requested = ResponseScope::of(&request);
     let transaction = transaction_of(&request);
     let response = match (request_from_wire(request), transaction) {
         (groups::Request::CommitInTransaction(commit), Some(transaction)) => {
@@ -51,14 +51,14 @@ pub(super) async fn answer(
         (request, _) => operations::groups::call(shard, &caller, request).await,
     };
     let response = match response {
-        groups::Response::Listed(all) => beside(all.len(), move || list(all, &wanted)).await,
-        response => response_to_wire(shard, response, &wanted)?,
+        groups::Response::Listed(all) => offload(all.len(), move || list(all, &requested)).await,
+        response => response_to_wire(shard, response, &requested)?,
     };
     Ok(Response::Group(Box::new(response)))
 }
 
 /// The parts of the request that are needed to build the response.
-enum AnswerScope {
+enum ResponseScope {
     Nothing,
     /// The group's name, which the coordinator may not know.
     Group(String),
@@ -66,7 +66,7 @@ enum AnswerScope {
     After(String),
 }
 
-impl AnswerScope {
+impl ResponseScope {
     fn of(request: &GroupRequest) -> Self {
         match request {
             GroupRequest::Describe { group } => Self::Group(group.clone()),
@@ -158,7 +158,7 @@ fn heartbeat_from_wire(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
         subscribed_regex: Some(heartbeat.pattern.unwrap_or_default()),
         assignor: heartbeat.assignor,
         owned: Some(owned.collect()),
-        rights: None,
+        permissions: None,
     }
 }
 
@@ -186,10 +186,10 @@ fn commit_from_wire(commit: GroupCommit) -> groups::CommitOffset {
 pub(super) fn assignment(
     shard: &Shard,
     response: groups::Response,
-) -> Result<GroupAssignment, Refusal> {
-    match response_to_wire(shard, response, &AnswerScope::Nothing)? {
+) -> Result<GroupAssignment, Rejection> {
+    match response_to_wire(shard, response, &ResponseScope::Nothing)? {
         GroupResponse::Heartbeat(assignment) => Ok(assignment),
-        _ => Err(Refusal::new(
+        _ => Err(Rejection::new(
             ErrorCode::UnknownServerError,
             "unexpected response from the coordinator",
         )),
@@ -199,15 +199,15 @@ pub(super) fn assignment(
 fn response_to_wire(
     shard: &Shard,
     response: groups::Response,
-    wanted: &AnswerScope,
-) -> Result<GroupResponse, Refusal> {
+    requested: &ResponseScope,
+) -> Result<GroupResponse, Rejection> {
     let numbers = |codes: Vec<ErrorCode>| codes.into_iter().map(|code| code as i16).collect();
     match response {
         groups::Response::Failed(failure) => {
             let message = failure
                 .message
                 .unwrap_or_else(|| reason(failure.code).into());
-            Err(Refusal::new(failure.code, message))
+            Err(Rejection::new(failure.code, message))
         }
         groups::Response::Done => Ok(GroupResponse::Done),
         groups::Response::ConsumerHeartbeat {
@@ -232,18 +232,18 @@ fn response_to_wire(
                 .any(|offset| offset.error == ErrorCode::UnstableOffsetCommit) =>
         {
             let message = "an open transaction has pending offsets for the group; try again";
-            Err(Refusal::new(ErrorCode::UnstableOffsetCommit, message))
+            Err(Rejection::new(ErrorCode::UnstableOffsetCommit, message))
         }
         groups::Response::Offsets(offsets) => Ok(GroupResponse::Offsets(
             offsets.into_iter().map(offset_to_wire).collect(),
         )),
         groups::Response::Described(group) if group.state == GroupState::Dead => {
-            let name = match wanted {
-                AnswerScope::Group(name) => name,
+            let name = match requested {
+                ResponseScope::Group(name) => name,
                 _ => &group.group,
             };
             let message = format!("there is no group `{name}`");
-            Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
+            Err(Rejection::new(ErrorCode::GroupIdNotFound, message))
         }
         groups::Response::Described(group) => Ok(GroupResponse::Described(group_to_wire(group))),
         groups::Response::MemberIdRequired { .. }
@@ -256,7 +256,7 @@ fn response_to_wire(
         | groups::Response::Synced { .. }
         | groups::Response::Left(_) => {
             let message = "unexpected response from the coordinator";
-            Err(Refusal::new(ErrorCode::UnknownServerError, message))
+            Err(Rejection::new(ErrorCode::UnknownServerError, message))
         }
     }
 }
@@ -306,11 +306,11 @@ fn offset_to_wire(offset: groups::DescribedOffset) -> GroupOffset {
 }
 
 /// Returns the groups sorted by id, or the requested page of them.
-fn list(groups: Vec<groups::ListedGroup>, wanted: &AnswerScope) -> GroupResponse {
+fn list(groups: Vec<groups::ListedGroup>, requested: &ResponseScope) -> GroupResponse {
     let mut listed: Vec<_> = groups.into_iter().map(listed_to_wire).collect();
     listed.sort_by(|a, b| a.group.cmp(&b.group));
-    match wanted {
-        AnswerScope::After(after) => part_of(listed, after),
+    match requested {
+        ResponseScope::After(after) => part_of(listed, after),
         _ => GroupResponse::Listed(listed),
     }
 }

@@ -38,7 +38,7 @@ use millrace_model::ErrorCode;
 use millrace_net::ShardEndpoint;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::transport::{Connection, RecvStream, SendStream};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_security::requirements::NativeApi;
 use millrace_shard::metrics::{Counter, Gauge};
@@ -52,7 +52,7 @@ use allowance::StreamLimit;
 use callers::{CallerState, Need};
 use connections::NativeConnection;
 use quotas::{Direction, QuotaMeter};
-use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, refuse, reset};
+use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, reject, reset};
 
 pub use connections::NativeConnections;
 pub use windows::transport_limits;
@@ -91,11 +91,11 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
         .add(&connection, proven);
     while let Ok((send, recv)) = connection.accept_bi().await {
         if shard.draining().raised().is_some() {
-            turn_away(send, recv, ErrorCode::NotLeaderOrFollower);
+            reject_early(send, recv, ErrorCode::NotLeaderOrFollower);
             continue;
         }
         if shard.sessions() >= MAX_STREAMS {
-            turn_away(send, recv, ErrorCode::ThrottlingQuotaExceeded);
+            reject_early(send, recv, ErrorCode::ThrottlingQuotaExceeded);
             continue;
         }
         if callers::is_unauthenticated(&shard, &known) {
@@ -114,7 +114,7 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     shard.metrics().lower(Gauge::Connections, 1);
 }
 
-fn turn_away(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
+fn reject_early(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
     let code = stream::application_code(code);
     // Errors mean that the stream has already ended.
     let _ = recv.stop(code);
@@ -149,61 +149,61 @@ async fn serve_stream(
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
     if opened.needs_the_cluster()
-        && let Err(refusal) = match known.broker() {
+        && let Err(rejection) = match known.broker() {
             Some(_) => shard.check_joined(),
             None => callers::check_secured(&shard).await,
         }
     {
-        incoming.stop(refusal.code);
-        return refuse(&mut send, refusal).await;
+        incoming.stop(rejection.code);
+        return reject(&mut send, rejection).await;
     }
     // Look up permissions only now: they may be revoked while the opening message is awaited.
     let state = CallerState::of(&shard, known);
     let caller = state.caller();
-    if let Err(refusal) = shard.check_joined()
+    if let Err(rejection) = shard.check_joined()
         && opened.alters_the_cluster()
         && callers::may_be_bound(&shard, &caller)
     {
-        incoming.stop(refusal.code);
-        return refuse(&mut send, refusal).await;
+        incoming.stop(rejection.code);
+        return reject(&mut send, rejection).await;
     }
     if let Some(need) = opened.need()
-        && let Err(refusal) = need.check(&shard, &caller)
+        && let Err(rejection) = need.check(&shard, &caller)
     {
-        incoming.stop(refusal.code);
-        return refuse(&mut send, refusal).await;
+        incoming.stop(rejection.code);
+        return reject(&mut send, rejection).await;
     }
     match opened {
         Opened::Control((request, _)) => match (request, caller.broker()) {
             (Request::Peer(request), Some(from)) => {
                 let controller = shard.controller().clone();
-                let answering = peers::serve_request(controller, from, request, send);
-                named(Work::Peers, Box::pin(answering)).await;
+                let responding = peers::serve_request(controller, from, request, send);
+                named(Work::Peers, Box::pin(responding)).await;
             }
             (request, _) => {
                 known.note(&request);
-                let answering = control::serve(shard, caller, known, request, send);
-                named(Work::Control, Box::pin(answering)).await;
+                let responding = control::serve(shard, caller, known, request, send);
+                named(Work::Control, Box::pin(responding)).await;
             }
         },
         Opened::InterBroker((request, _)) => {
-            let answering = async {
-                let response = peers::answer(&shard, &caller, request).await;
+            let responding = async {
+                let response = peers::respond(&shard, &caller, request).await;
                 control::respond(&shard, response, send).await;
             };
-            named(Work::Control, Box::pin(answering)).await;
+            named(Work::Control, Box::pin(responding)).await;
         }
         Opened::Produce((open, rest)) => {
-            let doing = Work::Produce.on(open.log());
+            let activity = Work::Produce.on(open.log());
             let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
             let serving = produce::serve(shard, caller, spending, open, incoming, send, rest);
-            named(doing, Box::pin(serving)).await;
+            named(activity, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
-            let doing = Work::Consume.on(open.log);
+            let activity = Work::Consume.on(open.log);
             let spending = QuotaMeter::of(&shard, known, &caller, Direction::Out);
             let serving = consume::serve(shard, caller, spending, open, kind, incoming, send);
-            named(doing, Box::pin(serving)).await;
+            named(activity, Box::pin(serving)).await;
         }
         Opened::Queue((open, rest)) => {
             let serving = share_session::serve(shard, known, open, incoming, send, rest);
@@ -215,7 +215,7 @@ async fn serve_stream(
                     let serving = peers::serve_quorum(shard, open, incoming, send, rest);
                     named(Work::Peers, Box::pin(serving)).await;
                 }
-                Err(refusal) => peers::turn_away(&mut incoming, &mut send, refusal).await,
+                Err(rejection) => peers::reject_early(&mut incoming, &mut send, rejection).await,
             }
         }
         Opened::ReplicaRoute((route, rest)) => {
@@ -230,7 +230,7 @@ async fn serve_stream(
                     let serving = replication::serve(shard, open, loss.deliver(recv), send, rest);
                     named(Work::Peers, Box::pin(serving)).await;
                 }
-                Err(refusal) => peers::turn_away(&mut incoming, &mut send, refusal).await,
+                Err(rejection) => peers::reject_early(&mut incoming, &mut send, rejection).await,
             }
         }
     }
@@ -247,8 +247,8 @@ async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opene
     let (opening, preface) = Opening::begin(incoming).await?;
     if is_unauthenticated && preface.message_len > MAX_UNAUTHENTICATED_MESSAGE {
         let message = "unauthenticated clients may send only short messages";
-        let refusal = Refusal::new(ErrorCode::ClusterAuthorizationFailed, message);
-        return Err(OpeningError::Refused(refusal));
+        let rejection = Rejection::new(ErrorCode::ClusterAuthorizationFailed, message);
+        return Err(OpeningError::Rejected(rejection));
     }
     Ok(match preface.kind {
         StreamKind::Control => Opened::Control(opening.message(incoming).await?),
@@ -291,7 +291,7 @@ impl Opened {
     /// Returns the permission that a produce or consume stream needs.
     fn need(&self) -> Option<Need<'_>> {
         match self {
-            Self::Produce((wanted, _)) => Some(wanted.need()),
+            Self::Produce((requested, _)) => Some(requested.need()),
             Self::Consume((open, _), _) => Some(consume::need(open)),
             Self::Control(_)
             | Self::InterBroker(_)
@@ -343,15 +343,15 @@ async fn fail(error: OpeningError, incoming: &mut Incoming, send: &mut SendStrea
         OpeningError::Ended(AbortReason::Gone | AbortReason::Drain) => {}
         OpeningError::Malformed(error) => {
             incoming.stop(error.code());
-            refuse(send, malformed(&error)).await;
+            reject(send, malformed(&error)).await;
         }
-        OpeningError::Refused(refusal) => {
-            incoming.stop(refusal.code);
-            refuse(send, refusal).await;
+        OpeningError::Rejected(rejection) => {
+            incoming.stop(rejection.code);
+            reject(send, rejection).await;
         }
     }
 }
 
-fn malformed(error: &DecodeError) -> Refusal {
-    Refusal::new(error.code(), error.to_string())
+fn malformed(error: &DecodeError) -> Rejection {
+    Rejection::new(error.code(), error.to_string())
 }

@@ -12,7 +12,7 @@ use millrace_model::ErrorCode;
 use millrace_net::transport::Connection;
 use millrace_operations::operations::Protocol;
 use millrace_operations::operations::logins::{self, Logins, NoLogin};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_security::Principal;
 use millrace_security::sasl::{BoundLogin, BoundUser, LoginFailure, Mechanism};
@@ -37,7 +37,7 @@ enum State {
         ends: Option<Instant>,
     },
     /// The login failed. Each connection has only one attempt.
-    Refused,
+    Rejected,
 }
 
 /// Where a user is defined.
@@ -91,7 +91,7 @@ impl Login {
         shard: &Rc<Shard>,
         connection: &Connection,
         LoginMessage(message): &LoginMessage,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         let setup = shard.access().setup();
         if !setup.has_users && (setup.has_bootstrap_user || !setup.has_jaas_users) {
             // A starting broker may not know its users yet.
@@ -101,7 +101,7 @@ impl Login {
                 return Err(out_of_turn("this broker does not require authentication"));
             }
         }
-        let before = self.0.replace(State::Refused);
+        let before = self.0.replace(State::Rejected);
         let (claimed, mechanism, result) = match before {
             State::Silent => {
                 let result = self.begin(shard, connection, message)?;
@@ -126,18 +126,18 @@ impl Login {
             mechanism,
         };
         match result {
-            Ok(answer) => {
+            Ok(response) => {
                 if self.user().is_some() {
                     shard.audit().logged_in(attempt);
                     self.watch_end(shard, connection);
                 }
-                Ok(Response::Login(Box::new(answer)))
+                Ok(Response::Login(Box::new(response)))
             }
             Err(failure) => {
-                shard.audit().login_refused(attempt, &failure);
-                sleep(logins::REFUSAL_DELAY).await;
+                shard.audit().login_rejected(attempt, &failure);
+                sleep(logins::REJECTION_DELAY).await;
                 let message = "invalid user name or password";
-                Err(Refusal::new(ErrorCode::SaslAuthenticationFailed, message))
+                Err(Rejection::new(ErrorCode::SaslAuthenticationFailed, message))
             }
         }
     }
@@ -147,19 +147,19 @@ impl Login {
         shard: &Shard,
         connection: &Connection,
         message: &[u8],
-    ) -> Result<Result<LoginAnswer, LoginFailure>, Refusal> {
+    ) -> Result<Result<LoginAnswer, LoginFailure>, Rejection> {
         let mut key = [0; LOGIN_KEY_LEN];
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
         exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
         let result = shard.service::<Logins>().begin_bound(shard, message, &key);
         let result = result.map_err(|error| unverifiable(&error))?;
         Ok(result.map(|login| {
-            let answer = LoginAnswer {
+            let response = LoginAnswer {
                 mechanism: login.mechanism().number(),
                 message: login.challenge().to_vec(),
             };
             self.0.replace(State::Challenged(Box::new(login)));
-            answer
+            response
         }))
     }
 
@@ -168,10 +168,10 @@ impl Login {
         shard: &Shard,
         login: &BoundLogin,
         message: &[u8],
-    ) -> Result<Result<LoginAnswer, LoginFailure>, Refusal> {
+    ) -> Result<Result<LoginAnswer, LoginFailure>, Rejection> {
         let (user, source) = match verify(shard, login, message).await {
             Ok(verified) => verified,
-            Err(NoLogin::Refused(failure)) => return Ok(Err(failure)),
+            Err(NoLogin::Rejected(failure)) => return Ok(Err(failure)),
             Err(NoLogin::Unverified(error)) => return Err(unverifiable(&error)),
         };
         let lifetime = logins::lifetime(&shard.config());
@@ -182,7 +182,7 @@ impl Login {
         });
         Ok(Ok(LoginAnswer {
             mechanism: login.mechanism().number(),
-            message: user.answer,
+            message: user.response,
         }))
     }
 
@@ -225,10 +225,10 @@ async fn verify(
     }
 }
 
-fn unverifiable(error: &io::Error) -> Refusal {
+fn unverifiable(error: &io::Error) -> Rejection {
     millrace_log::error!(%error, "credentials cannot be verified");
     let message = "the credentials cannot be verified";
-    Refusal::new(ErrorCode::UnknownServerError, message)
+    Rejection::new(ErrorCode::UnknownServerError, message)
 }
 
 /// Closes a connection whose client must log in again.
@@ -237,6 +237,6 @@ pub(super) fn close(connection: &Connection, reason: &[u8]) {
     connection.close(code, reason);
 }
 
-fn out_of_turn(message: &str) -> Refusal {
-    Refusal::new(ErrorCode::IllegalSaslState, message)
+fn out_of_turn(message: &str) -> Rejection {
+    Rejection::new(ErrorCode::IllegalSaslState, message)
 }

@@ -2,7 +2,7 @@
 
 use millrace_model::{ErrorCode, GROUP_OFFSETS_TOPIC};
 use millrace_operations::operations::Caller;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, topic_settings_of};
@@ -25,7 +25,7 @@ pub(super) async fn whole(
     shard: &Shard,
     caller: &Caller<'_>,
     names: Option<&[String]>,
-) -> Result<Metadata, Refusal> {
+) -> Result<Metadata, Rejection> {
     let cluster = shard.metadata().cluster().clone();
     // Clients find group coordinators by requesting the leaders of the offsets topic by name.
     let is_visible = |name: &str| {
@@ -43,7 +43,7 @@ pub(super) async fn whole(
         let message = format!(
             "the metadata of these topics exceeds {MAX_MESSAGE_LEN} bytes; ask for fewer, or use a client that lists topics in pages"
         );
-        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+        return Err(Rejection::new(ErrorCode::MessageTooLarge, message));
     }
     Ok(with_topics(shard, caller, &cluster, topics))
 }

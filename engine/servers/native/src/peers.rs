@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, ClusterId, ErrorCode};
 use millrace_net::transport::SendStream;
 use millrace_operations::inter_broker_apis;
 use millrace_operations::operations::Caller;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::FoundingClaim;
 use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
@@ -17,7 +17,7 @@ use millrace_wire::{
     ChunkQueue, InterBrokerRequest, QuorumOpen, QuorumReader, Response, StreamKind,
 };
 
-use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::stream::{AbortReason, Incoming, finish, reject, reset, send_message, until_drain};
 
 /// Checks the identity that a peer claims in a stream against the one that its connection
 /// authenticated.
@@ -29,37 +29,40 @@ pub(super) fn admit(
     proven: Option<BrokerId>,
     cluster: ClusterId,
     broker: BrokerId,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let ours = shard.peers().map(|peers| peers.cluster());
     if proven.is_some() && ours.is_some_and(|ours| ours != cluster) {
         let message = format!("this broker does not belong to cluster {cluster}");
-        return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
+        return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
     }
     match proven {
         Some(proven) if proven == broker => Ok(()),
         Some(proven) => {
             let message =
                 format!("the connection is authenticated as broker {proven}, not broker {broker}");
-            Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, message))
+            Err(Rejection::new(
+                ErrorCode::ClusterAuthorizationFailed,
+                message,
+            ))
         }
         None => Err(no_broker()),
     }
 }
 
 /// Returns the error for a caller that is not a broker of this cluster.
-pub(super) fn no_broker() -> Refusal {
-    Refusal::new(
+pub(super) fn no_broker() -> Rejection {
+    Rejection::new(
         ErrorCode::ClusterAuthorizationFailed,
         "only a broker of this cluster, authenticated by certificate, may send this request",
     )
 }
 
 /// Authorizes and handles an inter-broker request.
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: InterBrokerRequest,
-) -> Result<Response, Refusal> {
+) -> Result<Response, Rejection> {
     caller.broker().ok_or_else(no_broker)?;
     inter_broker_apis::dispatch(shard, request)
         .await
@@ -126,8 +129,8 @@ pub(super) async fn serve_request(
     mut send: SendStream,
 ) {
     let response = match controller.serve(from, Bytes::from(request)).await {
-        Ok(answer) => Response::Peer(answer.into()),
-        Err(refusal) => Response::Error(wire_error(refusal)),
+        Ok(reply) => Response::Peer(reply.into()),
+        Err(rejection) => Response::Error(wire_error(rejection)),
     };
     match send_message(&mut send, StreamKind::Control, &response).await {
         Ok(()) => finish(&mut send).await,
@@ -137,8 +140,12 @@ pub(super) async fn serve_request(
 }
 
 /// Rejects a peer's stream.
-pub(super) async fn turn_away(incoming: &mut Incoming, send: &mut SendStream, refusal: Refusal) {
-    millrace_log::warn!(%refusal, "rejected a stream from another broker");
-    incoming.stop(refusal.code);
-    refuse(send, refusal).await;
+pub(super) async fn reject_early(
+    incoming: &mut Incoming,
+    send: &mut SendStream,
+    rejection: Rejection,
+) {
+    millrace_log::warn!(refusal = %rejection, "rejected a stream from another broker");
+    incoming.stop(rejection.code);
+    reject(send, rejection).await;
 }

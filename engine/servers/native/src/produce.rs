@@ -25,7 +25,7 @@ use millrace_net::transport::SendStream;
 use millrace_operations::coordinator::transactions::{InTransaction, admit};
 use millrace_operations::operations::names::Operation;
 use millrace_operations::operations::{Caller, records};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition;
 use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::clock;
@@ -48,10 +48,10 @@ use super::callers::Need;
 use super::forward;
 use super::frames::FrameCutter;
 use super::quotas::QuotaMeter;
-use super::stream::{AbortReason, Incoming, finish, refuse, reset, send_message, until_drain};
+use super::stream::{AbortReason, Incoming, finish, reject, reset, send_message, until_drain};
 
 /// Maximum acknowledgements per write: 32 KiB, a few datagrams.
-const ACKS_A_WRITE: usize = 1024;
+const ACKS_PER_WRITE: usize = 1024;
 
 /// Maximum frames per stream whose acknowledgement is not yet written. The reader waits at this
 /// limit, so a client that reads no acknowledgements costs at most this many entries (1 MiB).
@@ -135,25 +135,25 @@ pub(super) async fn serve(
     shard: Rc<Shard>,
     caller: Caller<'_>,
     spending: QuotaMeter,
-    wanted: StreamRequest,
+    requested: StreamRequest,
     mut incoming: Incoming,
     mut send: SendStream,
     rest: ChunkQueue,
 ) {
-    let (destination, opened) = match open_destination(&shard, &caller, &wanted).await {
+    let (destination, opened) = match open_destination(&shard, &caller, &requested).await {
         Ok(destination) => destination,
-        Err(refusal) => {
-            incoming.stop(refusal.code);
-            return refuse(&mut send, refusal).await;
+        Err(rejection) => {
+            incoming.stop(rejection.code);
+            return reject(&mut send, rejection).await;
         }
     };
-    if send_message(&mut send, wanted.kind(), &opened)
+    if send_message(&mut send, requested.kind(), &opened)
         .await
         .is_err()
     {
         return;
     }
-    let StreamRequest { open, transaction } = &wanted;
+    let StreamRequest { open, transaction } = &requested;
     shard.metrics().raise(Gauge::ProduceStreams, 1);
     let stream = Rc::new(Stream::default());
     let reader = Reader {
@@ -161,7 +161,7 @@ pub(super) async fn serve(
         log: open.log,
         acks: replicas(open.acks),
         transaction: transaction.as_ref(),
-        authorization: (&caller, wanted.need()),
+        authorization: (&caller, requested.need()),
         stream: &stream,
         destination: &destination,
         cutter: FrameCutter::new(rest, open.log.checksum_seed()),
@@ -189,9 +189,9 @@ pub(super) async fn serve(
 async fn open_destination(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    wanted: &StreamRequest,
-) -> Result<(Destination, ProduceOpened), Refusal> {
-    let ProduceOpen { log, acks } = wanted.open;
+    requested: &StreamRequest,
+) -> Result<(Destination, ProduceOpened), Rejection> {
+    let ProduceOpen { log, acks } = requested.open;
     let takes = records::admit_producer(shard, caller, log)?;
     let max_message_bytes = u32::try_from(takes.longest_batch).expect("a frame is below 4 GiB");
     let (log, here) = (takes.log, shard.owns(log));
@@ -206,7 +206,7 @@ async fn open_destination(
         return Ok((Destination::Here(partition), opened));
     }
     shard.metrics().count(Counter::StreamsForeign);
-    let transaction = wanted.transaction.clone();
+    let transaction = requested.transaction.clone();
     let link = forward::ProduceLink::open(shard, log, replicas(acks), transaction).await?;
     Ok((Destination::Elsewhere(link), opened))
 }
@@ -267,8 +267,8 @@ impl Reader<'_> {
             let acker_ended = async { Err(stream.acker_ended.wait().await) };
             let ended = ended(self.destination);
             let (caller, need) = self.authorization;
-            let refused = async { Err(need.lost(&shard, caller).await) };
-            let ended = or(ended, refused);
+            let rejected = async { Err(need.lost(&shard, caller).await) };
+            let ended = or(ended, rejected);
             until_drain(&shard, or(acker_ended, or(ended, self.frames()))).await
         };
         if let Err(AbortReason::Reset(code)) = ending {
@@ -282,7 +282,7 @@ impl Reader<'_> {
     async fn frames(&mut self) -> Result<(), AbortReason> {
         loop {
             self.stream.lane.room().await;
-            self.spending.paid().await;
+            self.spending.wait_for_quota().await;
             let Some(header) = self.header().await? else {
                 return Ok(());
             };
@@ -303,7 +303,7 @@ impl Reader<'_> {
                 Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.may_reset => {
                     return Err(AbortReason::Reset(code));
                 }
-                Err(code) => self.refuse(&header, code),
+                Err(code) => self.reject(&header, code),
             }
             drop(turn);
         }
@@ -347,17 +347,17 @@ impl Reader<'_> {
     /// Acquires memory for a whole frame. Nothing is read until it is granted.
     async fn memory_for(&self, header: &FrameHeader) -> Result<Permit, ErrorCode> {
         let (len, longest) = (header.batch_len as usize, self.max_batch_len as usize);
-        records::check_batch_len(len, longest).map_err(|refusal| refusal.code)?;
+        records::check_batch_len(len, longest).map_err(|rejection| rejection.code)?;
         let budget = self.shard.budget();
-        let refusal = |error| match error {
+        let rejection = |error| match error {
             BudgetError::TooLarge { .. } => ErrorCode::MessageTooLarge,
             BudgetError::TooManyWaiters(_) => ErrorCode::ThrottlingQuotaExceeded,
         };
-        if let Some(memory) = budget.try_acquire(header.len()).map_err(refusal)? {
+        if let Some(memory) = budget.try_acquire(header.len()).map_err(rejection)? {
             return Ok(memory);
         }
         self.shard.metrics().count(Counter::BudgetWaits);
-        budget.acquire(header.len()).await.map_err(refusal)
+        budget.acquire(header.len()).await.map_err(rejection)
     }
 
     /// Reads the rest of a frame and passes it on.
@@ -410,11 +410,11 @@ impl Reader<'_> {
                 let (growth, keys) = checked(checking.await);
                 let admitted = admitted(self.shard, partition, &frame.chunks, self.transaction);
                 let admitted = admitted.await;
-                let place = self.stream.lane.reserve();
+                let slot = self.stream.lane.reserve();
                 let leave = match admitted {
                     Ok(leave) => leave,
                     Err(code) => {
-                        refuse_frame(partition, code, &self.stream.lane, place);
+                        reject_frame(partition, code, &self.stream.lane, slot);
                         return Ok(());
                     }
                 };
@@ -426,7 +426,7 @@ impl Reader<'_> {
                     received_at: frame.received_at,
                     turn: frame.received_at,
                     completion: Rc::clone(&self.stream.lane) as _,
-                    place,
+                    slot,
                     acks: self.acks,
                 };
                 append(partition, produced, &self.stream.lane);
@@ -434,17 +434,17 @@ impl Reader<'_> {
             Destination::Elsewhere(link) => link.send(frame, &self.stream.lane).await,
         }
         // Many frames may be ready, so yield to other tasks.
-        self.time_slice.go_on().await;
+        self.time_slice.proceed().await;
         Ok(())
     }
 
-    fn refuse(&mut self, header: &FrameHeader, code: ErrorCode) {
-        self.shard.metrics().refused(code);
+    fn reject(&mut self, header: &FrameHeader, code: ErrorCode) {
+        self.shard.metrics().rejected(code);
         self.cutter.skip(header.len());
-        let place = self.stream.lane.reserve();
+        let slot = self.stream.lane.reserve();
         self.stream
             .lane
-            .settle(place, Outcome::refused(code, Offset::ZERO));
+            .settle(slot, Outcome::rejected(code, Offset::ZERO));
     }
 }
 
@@ -477,8 +477,8 @@ pub(super) async fn admitted(
     };
     let guard = admit(shard, partition, transaction, &stamp).await;
     let guard = guard.inspect_err(|code| {
-        let refused_sequences = &shard.replicas().refused_sequences;
-        refused_sequences.note(partition.id(), stamp, *code);
+        let rejected_sequences = &shard.replicas().rejected_sequences;
+        rejected_sequences.note(partition.id(), stamp, *code);
     });
     guard.map(TransactionAdmission::Given)
 }
@@ -496,17 +496,17 @@ pub(super) fn sent(
 }
 
 /// Rejects a frame before it reaches the log.
-pub(super) fn refuse_frame(partition: &Partition, code: ErrorCode, lane: &Lane, place: LaneSlot) {
-    partition.count_refused(code);
-    lane.settle(place, Outcome::refused(code, partition.log_start()));
+pub(super) fn reject_frame(partition: &Partition, code: ErrorCode, lane: &Lane, slot: LaneSlot) {
+    partition.count_rejected(code);
+    lane.settle(slot, Outcome::rejected(code, partition.log_start()));
 }
 
 /// Appends or rejects a frame. Either way, its place in the lane will be settled.
 pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lane: &Lane) {
-    let place = produced.place;
-    if let Err(refusal) = partition.append(produced) {
+    let slot = produced.slot;
+    if let Err(rejection) = partition.append(produced) {
         let log_start = partition.log_start();
-        lane.settle(place, Outcome::refused(refusal.code, log_start));
+        lane.settle(slot, Outcome::rejected(rejection.code, log_start));
     }
 }
 
@@ -549,7 +549,7 @@ impl Acker<'_> {
         let mut outcomes = Vec::new();
         while self.stream.lane.settled().await {
             outcomes.clear();
-            self.stream.lane.take_settled(&mut outcomes, ACKS_A_WRITE);
+            self.stream.lane.take_settled(&mut outcomes, ACKS_PER_WRITE);
             if self.acks == Acks::None {
                 silent(&outcomes)?;
                 continue;
@@ -607,4 +607,4 @@ fn silent(outcomes: &[Outcome]) -> Result<(), AbortReason> {
     error.map_or(Ok(()), |code| Err(AbortReason::Reset(code)))
 }
 
-const _: () = assert!(ACKS_A_WRITE <= MAX_UNACKNOWLEDGED_FRAMES);
+const _: () = assert!(ACKS_PER_WRITE <= MAX_UNACKNOWLEDGED_FRAMES);

@@ -6,17 +6,17 @@ use millrace_groups::share::ShareHeartbeat;
 use millrace_operations::cluster_queries::ClusterQueries;
 use millrace_operations::operations::queue_admin::{self, settings};
 use millrace_operations::operations::{Caller, Intent, groups, topics};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::{Shard, topic_settings_of};
 use millrace_wire::{QueueRequest, QueueResponse, TopicConfig};
 
 use super::groups::{MAX_CLIENT_ID_CHARS, assignment};
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: QueueRequest,
-) -> Result<QueueResponse, Refusal> {
+) -> Result<QueueResponse, Rejection> {
     let cluster = ClusterQueries::new(shard);
     Ok(match request {
         QueueRequest::Heartbeat {

@@ -60,7 +60,7 @@ impl QuotaMeter {
     }
 
     /// Waits until the client is within its quota or the connection has ended.
-    pub(super) async fn paid(&self) {
+    pub(super) async fn wait_for_quota(&self) {
         while let Some(meter) = self.meter() {
             let owed = meter.owed();
             if owed.is_zero() || self.connection.close_reason().is_some() {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_net::task_watch::{Work, named};
 use millrace_net::transport::SendStream;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::partition::replicas::{self, Outgoing, serve_replica_stream};
 use millrace_shard::shard::Shard;
 use millrace_wire::{ChunkQueue, ReplicaOpen, ReplicaRoute, StreamKind};
@@ -86,16 +86,16 @@ async fn confirm(
     rest: ChunkQueue,
 ) -> Result<(ReplicaOpen, ChunkQueue), OpeningError> {
     if from.is_none() {
-        return Err(OpeningError::Refused(peers::no_broker()));
+        return Err(OpeningError::Rejected(peers::no_broker()));
     }
     if shard.all_shards().all(|it| it != route.shard) {
         let message = format!("this broker has no shard {}", route.shard);
-        let refusal = Refusal::new(ErrorCode::InvalidRequest, message);
-        return Err(OpeningError::Refused(refusal));
+        let rejection = Rejection::new(ErrorCode::InvalidRequest, message);
+        return Err(OpeningError::Rejected(rejection));
     }
     send_message(send, StreamKind::ReplicaRoute, &route).await?;
     let opened = Opening::next_message::<ReplicaOpen>(incoming, rest).await?;
     let (open, rest) = opened.ok_or(AbortReason::Gone)?;
-    peers::admit(shard, from, open.cluster, open.broker).map_err(OpeningError::Refused)?;
+    peers::admit(shard, from, open.cluster, open.broker).map_err(OpeningError::Rejected)?;
     Ok((open, rest))
 }

@@ -18,12 +18,12 @@ use millrace_operations::operations::queues::{
     self, Acknowledgement, AcquireMode, FetchLimits, PartitionRecords, ShareSession,
 };
 use millrace_operations::operations::share_sessions::ShareSessionPermit;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::budget::{MemoryBudget, Permit};
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::refusal::wire_error;
 use millrace_shard::shard::Shard;
 use millrace_wire::{
@@ -35,7 +35,7 @@ use super::callers::CallerState;
 use super::connections::NativeConnection;
 use super::quotas::{Direction, QuotaMeter};
 use super::stream::{
-    AbortReason, Incoming, Opening, OpeningError, finish, refuse, reset, send_message, until_drain,
+    AbortReason, Incoming, Opening, OpeningError, finish, reject, reset, send_message, until_drain,
 };
 
 /// Bytes per fetch. A larger batch is sent alone.
@@ -71,9 +71,9 @@ pub(super) async fn serve(
     let checked = check_ids(&open).and(allowed);
     let permit = match checked.and_then(|()| ShareSessionPermit::acquire(&shard, &open.group)) {
         Ok(permit) => permit,
-        Err(refusal) => {
-            incoming.stop(refusal.code);
-            return refuse(&mut send, refusal).await;
+        Err(rejection) => {
+            incoming.stop(rejection.code);
+            return reject(&mut send, rejection).await;
         }
     };
     let (outgoing, to_write) = flume::bounded(1);
@@ -85,7 +85,7 @@ pub(super) async fn serve(
         connection_budget: incoming.budgets.unsent_frames.take(),
         outgoing,
         may_wait: Cell::new(true),
-        wait_ended: Notice::default(),
+        wait_ended: Notify::default(),
     };
     let ((fetches, to_fetch), (acknowledgements, to_acknowledge)) =
         (flume::bounded(1), flume::bounded(1));
@@ -109,7 +109,7 @@ pub(super) async fn serve(
     }
 }
 
-fn check_ids(open: &QueueOpen) -> Result<(), Refusal> {
+fn check_ids(open: &QueueOpen) -> Result<(), Rejection> {
     if (1..=MAX_GROUP_LEN).contains(&open.group.len())
         && (1..=MAX_MEMBER_LEN).contains(&open.member.len())
     {
@@ -118,7 +118,7 @@ fn check_ids(open: &QueueOpen) -> Result<(), Refusal> {
     let message = format!(
         "a group id must have 1 to {MAX_GROUP_LEN} bytes, and a member id 1 to {MAX_MEMBER_LEN}"
     );
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 struct Session<'a> {
@@ -129,7 +129,7 @@ struct Session<'a> {
     connection_budget: Option<MemoryBudget>,
     outgoing: Sender<Outgoing>,
     may_wait: Cell<bool>,
-    wait_ended: Notice,
+    wait_ended: Notify,
 }
 
 struct Fetch {
@@ -211,7 +211,7 @@ impl Session<'_> {
                 partitions.collect(),
             )
             .await;
-            let results = results.map_err(|refusal| AbortReason::Reset(refusal.code))?;
+            let results = results.map_err(|rejection| AbortReason::Reset(rejection.code))?;
             let errors = results.into_iter().map(|it| it.err().map(wire_error));
             self.send(QueueEvent::Acknowledged(errors.collect())).await;
         }
@@ -229,7 +229,7 @@ impl Session<'_> {
             if let Some(partitions) = partitions {
                 self.assign(partitions).await;
             }
-            self.quota.paid().await;
+            self.quota.wait_for_quota().await;
             // Waits for unsent batches. A waiting fetch must not hold memory, so none is kept.
             for budget in budgets() {
                 drop(budget.acquire(1).await);
@@ -250,7 +250,7 @@ impl Session<'_> {
             };
             let delivery =
                 queues::fetch(self.shard, &state.caller(), &self.share, limits, stop).await;
-            let delivery = delivery.map_err(|refusal| AbortReason::Reset(refusal.code))?;
+            let delivery = delivery.map_err(|rejection| AbortReason::Reset(rejection.code))?;
             let (lock_ms, fetched) = (delivery.lock_ms(), delivery.into_sent());
             let event = QueueEvent::Fetched {
                 lock_ms,

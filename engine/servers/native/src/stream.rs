@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use millrace_model::ErrorCode;
 use millrace_net::runtime::chunk_arrival;
 use millrace_net::transport::{Connection, RecvStream, SendStream};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::refusal::wire_error;
@@ -139,7 +139,7 @@ pub(super) enum OpeningError {
     /// The opening message is malformed. The client gets an error response.
     Malformed(DecodeError),
     /// The request is rejected. The client gets an error response.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 impl From<AbortReason> for OpeningError {
@@ -245,8 +245,8 @@ pub(super) async fn send_message<M: Message>(
 }
 
 /// Rejects a stream: sends an error response and finishes it.
-pub(super) async fn refuse(send: &mut SendStream, refusal: Refusal) {
-    let response = Response::Error(wire_error(refusal));
+pub(super) async fn reject(send: &mut SendStream, rejection: Rejection) {
+    let response = Response::Error(wire_error(rejection));
     // Sending fails if the client has stopped reading.
     if send_message(send, StreamKind::Control, &response)
         .await

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use millrace_model::{ErrorCode, ProducerEpoch, Timestamp};
 use millrace_operations::operations::{Caller, transactions};
-use millrace_replication::Refusal;
-use millrace_shard::join::Together;
+use millrace_replication::Rejection;
+use millrace_shard::join::JoinAll;
 use millrace_shard::shard::Shard;
 use millrace_transactions::ListedTransaction;
 use millrace_wire::{
@@ -17,7 +17,7 @@ use millrace_wire::{
 use super::peers::no_broker;
 
 /// Maximum transactions per response. They are all described concurrently.
-const MOST_LISTED: usize = 250;
+const MAX_LISTED: usize = 250;
 
 /// Maximum bytes per response, unless it has a single transaction. One always fits, because its
 /// record fits in a batch.
@@ -28,11 +28,11 @@ const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
 const INFO_LEN: usize = 128;
 const TOPIC_LEN: usize = 24;
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     request: TransactionRequest,
-) -> Result<TransactionResponse, Refusal> {
+) -> Result<TransactionResponse, Rejection> {
     match request {
         TransactionRequest::List { after } => {
             let listed = list(shard, caller, &after).await?;
@@ -73,15 +73,15 @@ async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     id: String,
-) -> Result<TransactionResponse, Refusal> {
+) -> Result<TransactionResponse, Rejection> {
     let unknown = format!("there is no transactional id `{id}`");
     let described = transactions::call(shard, caller, TransactionRequest::Describe { id }).await;
-    described.map_err(|refusal| match refusal.code {
+    described.map_err(|rejection| match rejection.code {
         // The second code comes from a cluster that has never had a transaction.
         ErrorCode::TransactionalIdNotFound | ErrorCode::InvalidProducerIdMapping => {
-            Refusal::new(ErrorCode::TransactionalIdNotFound, unknown)
+            Rejection::new(ErrorCode::TransactionalIdNotFound, unknown)
         }
-        _ => refusal,
+        _ => rejection,
     })
 }
 
@@ -90,21 +90,21 @@ async fn list(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     after: &str,
-) -> Result<Vec<TransactionInfo>, Refusal> {
-    let listed = transactions::page(shard, caller, after, MOST_LISTED).await?;
+) -> Result<Vec<TransactionInfo>, Rejection> {
+    let listed = transactions::page(shard, caller, after, MAX_LISTED).await?;
     let infos: Vec<TransactionInfo> = listed.into_iter().map(transaction_to_wire).collect();
     let described = RefCell::new(infos.clone());
     let all = infos.iter().enumerate().map(|(at, info)| {
         let described = &described;
         async move {
-            let answer = describe(shard, caller, info.id.clone()).await;
+            let response = describe(shard, caller, info.id.clone()).await;
             // If the transaction is gone by now, keep its listing entry.
-            if let Ok(TransactionResponse::Described(info)) = answer {
+            if let Ok(TransactionResponse::Described(info)) = response {
                 described.borrow_mut()[at] = info;
             }
         }
     });
-    Together::new(all).await;
+    JoinAll::new(all).await;
     Ok(part_of(described.into_inner()))
 }
 
@@ -164,8 +164,8 @@ mod tests {
                 100
             ],
         };
-        let part = part_of((0..MOST_LISTED).map(info).collect());
-        assert!((10..MOST_LISTED).contains(&part.len()), "{}", part.len());
+        let part = part_of((0..MAX_LISTED).map(info).collect());
+        assert!((10..MAX_LISTED).contains(&part.len()), "{}", part.len());
         let response = Response::Transaction(Box::new(TransactionResponse::Listed(part)));
         let message = millrace_wire::encode(StreamKind::Control, &response).unwrap();
         assert!(message.len() <= MAX_MESSAGE_LEN, "{}", message.len());

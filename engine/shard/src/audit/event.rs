@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use millrace_latency::words::utc;
+use millrace_latency::display::utc;
 use millrace_model::{BrokerId, Timestamp};
 use serde::Serialize;
 

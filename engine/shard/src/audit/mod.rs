@@ -24,7 +24,7 @@ use event::{Event, Kind, decision};
 
 pub use event::{Origin, short};
 pub use recent::Change;
-pub use trail::Trail;
+pub use trail::AuditFile;
 
 /// Minimum interval between two log lines for the same rejection.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ const MAX_KNOWN: usize = 1_000;
 #[derive(Debug)]
 pub struct Audit {
     metrics: ShardMetrics,
-    trail: Arc<Trail>,
+    audit_file: Arc<AuditFile>,
     known: RefCell<RepeatedDenials>,
 }
 
@@ -68,10 +68,10 @@ pub struct ChangeKind {
 }
 
 impl Audit {
-    pub fn new(metrics: ShardMetrics, trail: Arc<Trail>) -> Self {
+    pub fn new(metrics: ShardMetrics, audit_file: Arc<AuditFile>) -> Self {
         Self {
             metrics,
-            trail,
+            audit_file,
             known: RefCell::default(),
         }
     }
@@ -79,12 +79,12 @@ impl Audit {
     /// Returns the number of events missing from the audit file, or `None` if no file is
     /// configured.
     pub fn lost(&self) -> Option<u64> {
-        self.trail.lost()
+        self.audit_file.lost()
     }
 
     /// Returns the recent changes made through this broker, newest first.
     pub fn recent_changes(&self) -> Vec<Change> {
-        self.trail.recent.all()
+        self.audit_file.recent.all()
     }
 
     /// Records a successful login.
@@ -101,7 +101,7 @@ impl Audit {
     }
 
     /// Records a failed login.
-    pub fn login_refused(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
+    pub fn login_rejected(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
         let (user, address) = (
             short(attempt.user.unwrap_or_default()),
             attempt.address.to_canonical(),
@@ -112,10 +112,10 @@ impl Audit {
         self.login(attempt, Some(reason));
     }
 
-    fn login(&self, attempt: Attempt<'_>, refused: Option<&dyn fmt::Display>) {
-        let is_allowed = refused.is_none();
+    fn login(&self, attempt: Attempt<'_>, rejected: Option<&dyn fmt::Display>) {
+        let is_allowed = rejected.is_none();
         self.metrics.login(attempt.mechanism, is_allowed);
-        if !self.trail.is_kept() {
+        if !self.audit_file.is_kept() {
             return;
         }
         let name = attempt.user.map(|user| format!("User:{}", short(user)));
@@ -125,17 +125,17 @@ impl Audit {
             protocol: Some(attempt.protocol),
             client_id: None,
         };
-        self.trail.record(&Event {
+        self.audit_file.record(&Event {
             mechanism: Some(attempt.mechanism),
             decision: Some(decision(is_allowed)),
-            reason: refused.map(ToString::to_string),
+            reason: rejected.map(ToString::to_string),
             ..Event::new(Kind::Login, by)
         });
     }
 
     /// Records a denied operation. `reason` is for the log, and `rule` describes the
     /// deciding access rule.
-    pub fn refused(
+    pub fn rejected(
         &self,
         by: &(impl fmt::Display + ?Sized),
         origin: Origin<'_>,
@@ -143,14 +143,14 @@ impl Audit {
         reason: &str,
         rule: impl FnOnce() -> String,
     ) {
-        self.metrics.refused_operation(denied.resource);
-        let why = short(reason);
+        self.metrics.rejected_operation(denied.resource);
+        let cause = short(reason);
         let from = origin.address;
-        if let Some(times) = self.note(format!("{from:?} {why}")) {
-            millrace_log::info!(%why, %by, times, "operation refused");
+        if let Some(times) = self.note(format!("{from:?} {cause}")) {
+            millrace_log::info!(why = %cause, %by, times, "operation refused");
         }
-        if self.trail.is_kept() {
-            self.trail.record(&Event {
+        if self.audit_file.is_kept() {
+            self.audit_file.record(&Event {
                 operation: Some(denied.operation),
                 resource: Some(denied.resource),
                 name: Some(short(denied.name)),
@@ -170,7 +170,7 @@ impl Audit {
         what: &dyn fmt::Display,
     ) {
         millrace_log::info!(%what, %by, "{}", kind.message);
-        self.trail.changed(origin, kind, what);
+        self.audit_file.changed(origin, kind, what);
     }
 
     fn note(&self, what: String) -> Option<u64> {
@@ -179,7 +179,7 @@ impl Audit {
     }
 }
 
-impl Trail {
+impl AuditFile {
     /// Records a change without logging it. Can be called outside a shard.
     pub fn changed(&self, origin: Origin<'_>, kind: ChangeKind, what: &dyn fmt::Display) {
         self.recent

@@ -10,7 +10,7 @@ use super::trail::lock;
 use super::{ChangeKind, Origin, short};
 
 /// Number of changes retained.
-const KEPT: usize = 50;
+const MAX_CHANGES: usize = 50;
 
 /// A change and the principal that made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl Recent {
             name: short(what).into_owned(),
         };
         let mut all = lock(&self.0);
-        if all.len() == KEPT {
+        if all.len() == MAX_CHANGES {
             all.pop_front();
         }
         all.push_back(change);
@@ -70,6 +70,6 @@ mod tests {
             recent.note(Timestamp(at), &Origin::default(), kind, &at.to_string());
         }
         let names: Vec<String> = recent.all().into_iter().map(|it| it.name).collect();
-        assert_eq!((names.len(), names[0].as_str()), (KEPT, "99"));
+        assert_eq!((names.len(), names[0].as_str()), (MAX_CHANGES, "99"));
     }
 }

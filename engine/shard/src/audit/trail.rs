@@ -45,7 +45,7 @@ const MODE: u32 = 0o640;
 
 /// The handle to the audit file, shared by all shards of a broker.
 #[derive(Debug, Default)]
-pub struct Trail {
+pub struct AuditFile {
     broker: BrokerId,
     writer: Mutex<Option<Writer>>,
     shared: Arc<Shared>,
@@ -78,7 +78,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Trail {
+impl AuditFile {
     pub fn new(broker: BrokerId) -> Self {
         Self {
             broker,
@@ -304,39 +304,39 @@ mod tests {
             directory.path().join("audit"),
             directory.path().join("audit.1"),
         );
-        let trail = Trail::new(BrokerId(0));
-        trail.record(&change("before there is a file"));
-        trail.follow(Some(&path)).unwrap();
-        trail.record(&change("a"));
+        let audit_file = AuditFile::new(BrokerId(0));
+        audit_file.record(&change("before there is a file"));
+        audit_file.follow(Some(&path)).unwrap();
+        audit_file.record(&change("a"));
         while read(&path).is_empty() {
             std::thread::yield_now();
         }
         std::fs::rename(&path, &old).unwrap();
-        trail.follow(Some(&path)).unwrap();
-        trail.record(&change("b"));
-        trail.close();
+        audit_file.follow(Some(&path)).unwrap();
+        audit_file.record(&change("b"));
+        audit_file.close();
         assert_eq!(
             (read(&old), read(&path)),
             (vec!["a".into()], vec!["b".into()])
         );
-        assert_eq!(trail.lost(), None);
+        assert_eq!(audit_file.lost(), None);
     }
 
     #[test]
     fn unwritten_lines_are_counted_and_reported_later() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("later/audit");
-        let trail = Trail::new(BrokerId(0));
-        trail.follow(Some(&path)).unwrap();
+        let audit_file = AuditFile::new(BrokerId(0));
+        audit_file.follow(Some(&path)).unwrap();
         for name in ["a", "b"] {
-            trail.record(&change(name));
+            audit_file.record(&change(name));
         }
-        while trail.lost() != Some(2) {
+        while audit_file.lost() != Some(2) {
             std::thread::yield_now();
         }
         std::fs::create_dir(directory.path().join("later")).unwrap();
-        trail.record(&change("c"));
-        trail.close();
+        audit_file.record(&change("c"));
+        audit_file.close();
         assert_eq!(read(&path), ["2 lost", "c"]);
     }
 
@@ -362,15 +362,15 @@ mod tests {
         let name = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).unwrap();
         // SAFETY: `name` is NUL-terminated and outlives the call.
         assert_eq!(unsafe { libc::mkfifo(name.as_ptr(), 0o600) }, 0);
-        let trail = Trail::new(BrokerId(0));
-        trail.follow(Some(&path)).unwrap();
+        let audit_file = AuditFile::new(BrokerId(0));
+        audit_file.follow(Some(&path)).unwrap();
         for _ in 0..2 * MAX_QUEUED {
-            trail.record(&Event::new(Kind::Refusal, Origin::default()));
+            audit_file.record(&Event::new(Kind::Refusal, Origin::default()));
         }
-        let lost = trail.lost().unwrap();
+        let lost = audit_file.lost().unwrap();
         assert!(lost >= MAX_QUEUED as u64, "{lost}");
         // Change events have reserved queue capacity.
-        trail.record(&change("a"));
-        assert_eq!(trail.lost(), Some(lost));
+        audit_file.record(&change("a"));
+        assert_eq!(audit_file.lost(), Some(lost));
     }
 }

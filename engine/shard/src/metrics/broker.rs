@@ -49,7 +49,7 @@ pub struct ClusterReport {
     /// Partitions that are being reassigned.
     pub reassigning: u32,
     /// Partitions that this broker leads.
-    pub led_here: u32,
+    pub led_locally: u32,
     /// The fault recorded in the metadata for this broker's disk, if any.
     pub disk_fault: Option<DiskFault>,
 }
@@ -102,7 +102,7 @@ pub struct FileSystemReport {
 /// The remaining validity of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateEnd {
-    /// The label, such as `server`, `authority`, `client_authority` or `listener:OUTSIDE`.
+    /// The label, such as `server`, `authority`, `client_ca` or `listener:OUTSIDE`.
     pub certificate: String,
     /// Seconds until expiry. Negative if the certificate has expired.
     pub seconds: i64,
@@ -159,14 +159,14 @@ fn connections(page: &mut Page, shards: &[ShardSnapshot]) {
         open.sample(format_args!("protocol=\"{protocol}\""), all);
     }
     let help = "Connections that were refused, by protocol: at a limit, or for invalid data.";
-    let mut refused = page.family("refused_connections", Kind::Counter, Unit::Count, help);
+    let mut rejected = page.family("refused_connections", Kind::Counter, Unit::Count, help);
     let counters = [
         ("native", Counter::ConnectionsRefused),
         ("kafka", Counter::KafkaConnectionsRefused),
     ];
     for (protocol, counter) in counters {
         let all: u64 = shards.iter().map(|shard| shard.counter(counter)).sum();
-        refused.sample(format_args!("protocol=\"{protocol}\""), all);
+        rejected.sample(format_args!("protocol=\"{protocol}\""), all);
     }
 }
 
@@ -210,7 +210,7 @@ fn render_cluster(page: &mut Page, cluster: &ClusterReport) {
         ),
         (
             "led_partitions",
-            cluster.led_here,
+            cluster.led_locally,
             "Partitions that this broker leads.",
         ),
     ];

@@ -61,7 +61,7 @@ const COARSE_BITS: u32 = 7;
 
 /// Upper bound on the number of distinct error codes counted. It covers all codes, and a request
 /// cannot introduce new ones.
-const MAX_REFUSAL_CODES: usize = 128;
+const MAX_REJECTION_CODES: usize = 128;
 
 /// The metrics of one shard. Clones share the counts.
 #[derive(Clone, Debug)]
@@ -74,9 +74,9 @@ struct Inner {
     shard: ShardId,
     counters: [Cell<u64>; Counter::COUNT],
     gauges: [Cell<u64>; Gauge::COUNT],
-    refusals: RefCell<Vec<(ErrorCode, u64)>>,
+    rejections: RefCell<Vec<(ErrorCode, u64)>>,
     logins: RefCell<Vec<((&'static str, bool), u64)>>,
-    refused_operations: RefCell<Vec<(&'static str, u64)>>,
+    rejected_operations: RefCell<Vec<(&'static str, u64)>>,
     stages: StageRecorder,
     topics: TopicTotals,
     slow: SlowBatches,
@@ -90,9 +90,9 @@ impl ShardMetrics {
             shard,
             counters: std::array::from_fn(|_| Cell::new(0)),
             gauges: std::array::from_fn(|_| Cell::new(0)),
-            refusals: RefCell::default(),
+            rejections: RefCell::default(),
             logins: RefCell::default(),
-            refused_operations: RefCell::default(),
+            rejected_operations: RefCell::default(),
             stages: StageRecorder::new(),
             topics: TopicTotals::default(),
             slow: SlowBatches::default(),
@@ -141,18 +141,21 @@ impl ShardMetrics {
     }
 
     /// Counts a rejected append.
-    pub fn refused(&self, code: ErrorCode) {
-        let mut refusals = self.inner.refusals.borrow_mut();
-        match refusals.iter_mut().find(|(known, _)| *known == code) {
+    pub fn rejected(&self, code: ErrorCode) {
+        let mut rejections = self.inner.rejections.borrow_mut();
+        match rejections.iter_mut().find(|(known, _)| *known == code) {
             Some((_, count)) => *count += 1,
-            None => refusals.push((code, 1)),
+            None => rejections.push((code, 1)),
         }
-        debug_assert!(refusals.len() <= MAX_REFUSAL_CODES, "a code is listed once");
+        debug_assert!(
+            rejections.len() <= MAX_REJECTION_CODES,
+            "a code is listed once"
+        );
     }
 
     /// Records the time from the first byte of a Kafka request until its response was queued.
-    pub fn kafka_request(&self, api: &'static str, took: Duration) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    pub fn kafka_request(&self, api: &'static str, elapsed: Duration) {
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         self.inner.stages.record_request(api, nanos);
     }
 
@@ -162,8 +165,8 @@ impl ShardMetrics {
     }
 
     /// Counts a denied operation by resource type.
-    pub fn refused_operation(&self, resource: &'static str) {
-        count_of(&self.inner.refused_operations, resource);
+    pub fn rejected_operation(&self, resource: &'static str) {
+        count_of(&self.inner.rejected_operations, resource);
     }
 
     /// Records the time that a topic's batch spent in a stage, in nanoseconds.
@@ -236,7 +239,7 @@ impl ShardMetrics {
             "connections refused at a limit or for invalid input".to_owned(),
             connections,
         )]);
-        for (code, count) in self.inner.refusals.borrow().iter() {
+        for (code, count) in self.inner.rejections.borrow().iter() {
             errors.insert(format!("batches rejected with {code}"), *count);
         }
         for ((mechanism, is_good), count) in self.inner.logins.borrow().iter() {
@@ -244,7 +247,7 @@ impl ShardMetrics {
                 errors.insert(format!("failed {mechanism} logins"), *count);
             }
         }
-        for (resource, count) in self.inner.refused_operations.borrow().iter() {
+        for (resource, count) in self.inner.rejected_operations.borrow().iter() {
             errors.insert(format!("denied {resource} operations"), *count);
         }
         errors
@@ -273,10 +276,10 @@ impl ShardMetrics {
             shard: self.inner.shard,
             counters: std::array::from_fn(|at| self.inner.counters[at].get()),
             gauges: std::array::from_fn(|at| self.inner.gauges[at].get()),
-            refusals: self.inner.refusals.borrow().clone(),
+            rejections: self.inner.rejections.borrow().clone(),
             kafka_requests: self.inner.stages.requests(),
             logins: self.inner.logins.borrow().clone(),
-            refused_operations: self.inner.refused_operations.borrow().clone(),
+            rejected_operations: self.inner.rejected_operations.borrow().clone(),
             stages: self.inner.stages.all(),
             topics: Vec::new(),
             pauses: PauseTotals::default(),
@@ -299,10 +302,10 @@ pub struct ShardSnapshot {
     shard: ShardId,
     counters: [u64; Counter::COUNT],
     gauges: [u64; Gauge::COUNT],
-    refusals: Vec<(ErrorCode, u64)>,
+    rejections: Vec<(ErrorCode, u64)>,
     kafka_requests: Vec<(&'static str, Latency)>,
     logins: Vec<((&'static str, bool), u64)>,
-    refused_operations: Vec<(&'static str, u64)>,
+    rejected_operations: Vec<(&'static str, u64)>,
     stages: [Latency; Stage::COUNT],
     /// The traffic by topic name. It is filled in by the shard, which knows the names.
     pub topics: Vec<(Arc<str>, Traffic)>,
@@ -331,8 +334,8 @@ impl ShardSnapshot {
 
     /// Returns the rejected appends by error code, in order of first occurrence.
     #[must_use]
-    pub fn refusals(&self) -> &[(ErrorCode, u64)] {
-        &self.refusals
+    pub fn rejections(&self) -> &[(ErrorCode, u64)] {
+        &self.rejections
     }
 
     /// Returns the Kafka requests by API, in order of first occurrence.
@@ -349,8 +352,8 @@ impl ShardSnapshot {
 
     /// Returns the denied operations by resource type.
     #[must_use]
-    pub fn refused_operations(&self) -> &[(&'static str, u64)] {
-        &self.refused_operations
+    pub fn rejected_operations(&self) -> &[(&'static str, u64)] {
+        &self.rejected_operations
     }
 
     /// Returns the latencies of a stage.
@@ -374,8 +377,8 @@ mod tests {
         metrics.add(Counter::BytesIn, 100);
         metrics.raise(Gauge::Connections, 2);
         metrics.lower(Gauge::Connections, 1);
-        metrics.refused(ErrorCode::CorruptMessage);
-        metrics.refused(ErrorCode::CorruptMessage);
+        metrics.rejected(ErrorCode::CorruptMessage);
+        metrics.rejected(ErrorCode::CorruptMessage);
         (0..4).for_each(|_| metrics.record(Stage::Device, TopicId([0; 16]), 83_000));
         let snapshot = assert_send(metrics.snapshot());
         metrics.count(Counter::BatchesIn);
@@ -383,7 +386,7 @@ mod tests {
         assert_eq!(snapshot.counter(Counter::BatchesIn), 1);
         assert_eq!(snapshot.counter(Counter::BytesIn), 100);
         assert_eq!(snapshot.gauge(Gauge::Connections), 1);
-        assert_eq!(snapshot.refusals(), &[(ErrorCode::CorruptMessage, 2)]);
+        assert_eq!(snapshot.rejections(), &[(ErrorCode::CorruptMessage, 2)]);
         assert_eq!(snapshot.stage(Stage::Device).histogram.len(), 4);
         assert_eq!(snapshot.stage(Stage::Device).sum_nanos, 332_000);
     }

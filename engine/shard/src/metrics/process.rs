@@ -61,7 +61,7 @@ async fn open_files() -> Option<u64> {
             let (mut count, mut time_slice) = (0_u64, TimeSlice::default());
             for _ in fs::read_dir(FILES).ok()? {
                 count += 1;
-                time_slice.go_on().await;
+                time_slice.proceed().await;
             }
             // Exclude the descriptor of the directory itself.
             Some(count.saturating_sub(1))

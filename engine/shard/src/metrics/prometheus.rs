@@ -60,7 +60,7 @@ impl Report<'_> {
     pub fn render(&self, format: Exposition) -> String {
         let mut page = Page::new(format);
         counters_and_gauges(&mut page, self.shards);
-        refusals(&mut page, self.shards);
+        rejections(&mut page, self.shards);
         kafka_requests(&mut page, self.shards);
         logins(&mut page, self.shards);
         pauses(&mut page, self.shards);
@@ -98,11 +98,11 @@ fn counters_and_gauges(page: &mut Page, shards: &[ShardSnapshot]) {
     }
 }
 
-fn refusals(page: &mut Page, shards: &[ShardSnapshot]) {
+fn rejections(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Rejected appends, by Kafka error name.";
     let mut family = page.family("append_errors", Kind::Counter, Unit::Count, help);
     for shard in shards {
-        for (code, count) in shard.refusals() {
+        for (code, count) in shard.rejections() {
             let labels = format_args!("shard=\"{}\",error=\"{code}\"", shard.shard());
             family.sample(labels, count);
         }
@@ -150,7 +150,7 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Operations denied by authorization, by resource type.";
     let mut family = page.family("refused_operations", Kind::Counter, Unit::Count, help);
     for shard in shards {
-        for (resource, count) in shard.refused_operations() {
+        for (resource, count) in shard.rejected_operations() {
             let labels = format_args!("shard=\"{}\",resource=\"{resource}\"", shard.shard());
             family.sample(labels, count);
         }

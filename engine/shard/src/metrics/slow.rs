@@ -1,6 +1,6 @@
 //! The slowest batches of the last minutes, with their per-stage latencies.
 //!
-//! The slowest [`KEPT_A_MINUTE`] batches of each minute are retained for [`KEPT_MINUTES`] minutes.
+//! The slowest [`KEPT_PER_MINUTE`] batches of each minute are retained for [`KEPT_MINUTES`] minutes.
 //! A faster batch costs one comparison. The caller supplies the time, so an idle shard needs no
 //! timer and retains its entries.
 
@@ -15,7 +15,7 @@ use millrace_model::{LogId, Timestamp};
 use crate::trace::Trace;
 
 /// Number of batches retained per minute.
-pub(crate) const KEPT_A_MINUTE: usize = 32;
+pub(crate) const KEPT_PER_MINUTE: usize = 32;
 
 /// Number of minutes retained, in addition to the current one.
 pub(crate) const KEPT_MINUTES: usize = 10;
@@ -74,7 +74,7 @@ impl SlowBatches {
             .back()
             .is_none_or(|(started_at, _)| is_over(started_at))
         {
-            minutes.push_back((now, Vec::with_capacity(KEPT_A_MINUTE)));
+            minutes.push_back((now, Vec::with_capacity(KEPT_PER_MINUTE)));
             if minutes.len() > KEPT_MINUTES + 1 {
                 minutes.pop_front();
             }
@@ -84,11 +84,11 @@ impl SlowBatches {
             return;
         }
         let (_, kept) = minutes.back_mut().expect("an entry was just created");
-        let place = kept.partition_point(|other| other.total() >= total);
-        kept.truncate(KEPT_A_MINUTE - 1);
-        kept.insert(place, batch());
-        if kept.len() == KEPT_A_MINUTE {
-            self.bar.set(kept[KEPT_A_MINUTE - 1].total());
+        let index = kept.partition_point(|other| other.total() >= total);
+        kept.truncate(KEPT_PER_MINUTE - 1);
+        kept.insert(index, batch());
+        if kept.len() == KEPT_PER_MINUTE {
+            self.bar.set(kept[KEPT_PER_MINUTE - 1].total());
         }
     }
 
@@ -138,12 +138,12 @@ mod tests {
         }
         let slowest: Vec<u64> = (969..=1_000).rev().collect();
         assert_eq!(totals(&slow, start), slowest);
-        let mut made = false;
+        let mut created = false;
         slow.offer(start, 969, || {
-            made = true;
+            created = true;
             batch(969)
         });
-        assert!(!made, "one that is not slower is not even made");
+        assert!(!created, "one that is not slower is not even made");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A shard's latencies by stage: since startup, over recent windows, and for watched topics.
 //!
-//! Each stage has one histogram. [`StageRecorder::turn_minute`] stores a snapshot of them every
+//! Each stage has one histogram. [`StageRecorder::rotate_minute`] stores a snapshot of them every
 //! minute while there is traffic, and a window is the difference from a snapshot. A snapshot
 //! is packed, and takes a few hundred KiB at most.
 //!
@@ -20,7 +20,7 @@ use millrace_model::TopicId;
 use millrace_net::TimeSlice;
 
 use super::series::Series;
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// Maximum number of watched topics. Each costs up to 535 KiB per shard and one comparison per
 /// batch.
@@ -79,7 +79,7 @@ pub struct StageRecorder {
 #[derive(Debug, Default)]
 struct Activity {
     is_fresh: Cell<bool>,
-    became_fresh: Notice,
+    became_fresh: Notify,
 }
 
 impl Activity {
@@ -200,17 +200,17 @@ impl StageRecorder {
     }
 
     /// Stores a snapshot, and drops expired topic watches. May yield after each histogram.
-    pub(crate) async fn turn_minute(&self, now: Instant) {
+    pub(crate) async fn rotate_minute(&self, now: Instant) {
         self.in_minute.is_fresh.set(false);
         let mut time_slice = TimeSlice::default();
         let mut requests = Vec::new();
         for (api, latency) in self.requests() {
             requests.push((api, PackedLatency::from(&latency)));
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         let mut stages: [PackedLatency; Stage::COUNT] = Default::default();
         for (at, copy) in stages.iter_mut().enumerate() {
-            time_slice.go_on().await;
+            time_slice.proceed().await;
             *copy = self.packed(at);
         }
         let breakdown = self.breakdown(None);

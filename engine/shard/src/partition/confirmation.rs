@@ -20,7 +20,7 @@ pub(super) struct Confirmation {
 
 impl Confirmation {
     /// Returns the result of a query that starts after this call.
-    pub(super) async fn answer<F: Future<Output = bool> + 'static>(
+    pub(super) async fn result<F: Future<Output = bool> + 'static>(
         self: &Rc<Self>,
         query: impl Fn() -> F + 'static,
     ) -> bool {

@@ -72,15 +72,15 @@ impl Partition {
     }
 
     /// Repairs the log if it is damaged and a repair is possible now.
-    pub(crate) fn see_to_damage(&self) {
+    pub(crate) fn repair_if_damaged(&self) {
         if self.ended.raised().is_some() {
             return;
         }
         if !self.log.has_damage() {
             self.repair.failed_rebuild.set(None);
-            return self.come_back();
+            return self.resume_repaired();
         }
-        self.note_problem();
+        self.record_problem();
         // First let the state machine give up its role, if necessary.
         self.settle();
         if self.wants_rebuild() {
@@ -117,21 +117,21 @@ impl Partition {
         let rebuilding = async move {
             partition.rebuild().await;
             partition.repair.end();
-            partition.see_to_damage();
-            partition.note_problem();
+            partition.repair_if_damaged();
+            partition.record_problem();
             partition.settle();
             partition.write();
-            partition.note_held();
+            partition.record_held();
         };
         spawn(Class::CatchUp, named(Work::OpenLog.on(self.id), rebuilding)).detach();
     }
 
     /// Resumes a failed replica whose damage has since been rebuilt or truncated.
-    fn come_back(&self) {
+    fn resume_repaired(&self) {
         let is_busy = self.repair.is_running() || self.role.is_truncating();
         if self.role.has_failed() && !is_busy && !self.log.is_latched() {
             self.repaired();
-            self.note_problem();
+            self.record_problem();
             self.settle();
         }
     }
@@ -173,7 +173,7 @@ impl Partition {
     /// them.
     pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
         self.repair.lacks_copy(follower);
-        self.see_to_damage();
+        self.repair_if_damaged();
     }
 
     async fn repair_damage(&self) {
@@ -202,7 +202,7 @@ impl Partition {
             self.memory.release_all();
             self.repaired();
         }
-        self.note_problem();
+        self.record_problem();
         self.settle();
         self.write();
     }
@@ -210,7 +210,7 @@ impl Partition {
     /// Handles a read error and returns the error code for the reader.
     pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
         if self.log.has_damage() {
-            self.see_to_damage();
+            self.repair_if_damaged();
         }
         error.code()
     }
@@ -226,7 +226,7 @@ impl Partition {
         let Some(lost) = self.log.lost_at(offset) else {
             return false;
         };
-        self.reports.note_loss(lost.from, reader)
+        self.reports.record_loss(lost.from, reader)
     }
 
     /// Returns the name in the form `topic-partition`.

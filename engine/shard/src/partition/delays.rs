@@ -9,11 +9,11 @@ use futures_lite::future::or;
 use millrace_delays::{Delay, Delivery, MAX_BATCH_HEADERS, MAX_BATCH_RECORDS};
 use millrace_model::batch::{BATCH_HEADER_LEN, RecordFault, Unpacked};
 use millrace_model::{Companion, ErrorCode, LogId, Offset, TopicSettings};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 
 use super::records::MAX_NAMED;
-use super::{BatchInput, BatchRefusal, Partition};
+use super::{BatchInput, BatchRejection, Partition};
 use crate::clock;
 
 /// How long DeleteRecords waits for a checkpoint, which normally takes a second.
@@ -44,14 +44,14 @@ impl Partition {
     ///
     /// # Errors
     /// This broker is not the leader, or the log rejects appends.
-    pub fn append_copy(&self, batch: Bytes) -> Result<Offset, Refusal> {
+    pub fn append_copy(&self, batch: Bytes) -> Result<Offset, Rejection> {
         self.check_leads()?;
-        self.settle_taken_back();
+        self.fail_rolled_back();
         let appended = self.log.append_copy(clock::timestamp(), &[batch]);
-        let appended = appended.map_err(|error| self.refusal(error.code(), error))?;
+        let appended = appended.map_err(|error| self.rejection(error.code(), error))?;
         self.settle();
         self.write();
-        self.note_deadline();
+        self.record_deadline();
         Ok(appended.next_offset)
     }
 
@@ -93,15 +93,15 @@ impl Partition {
 
     /// Checks whether a log of a delaying topic accepts a produced batch.
     #[cold]
-    pub(super) fn admit_delayed(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
+    pub(super) fn admit_delayed(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
         if self.id.companion_kind().is_none() {
-            let why = "records of a topic with delayed delivery must go to its waiting log";
-            return Err(self.refusal(ErrorCode::InvalidRequest, why));
+            let reason = "records of a topic with delayed delivery must go to its waiting log";
+            return Err(self.rejection(ErrorCode::InvalidRequest, reason));
         }
         // A marker is always accepted, because its transaction may be what holds the backlog.
         if !matches!(sent, BatchInput::Marker(..)) && self.is_backlog_full() {
-            let why = "the waiting records have reached delivery.delay.max.bytes";
-            return Err(self.refusal(ErrorCode::KafkaStorageError, why));
+            let reason = "the waiting records have reached delivery.delay.max.bytes";
+            return Err(self.rejection(ErrorCode::KafkaStorageError, reason));
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Partition {
     }
 
     /// Waits until no cursor before `end` is needed.
-    pub(super) async fn cursor_released(&self, end: Offset) -> Result<(), Refusal> {
+    pub(super) async fn cursor_released(&self, end: Offset) -> Result<(), Rejection> {
         let released = async {
             while self.cursor_kept_from(end) < end {
                 self.log.changed().await;
@@ -132,24 +132,24 @@ impl Partition {
         };
         let late = async {
             sleep(CHECKPOINT_WAIT).await;
-            let why = "delayed delivery has not checkpointed these records yet";
-            Err(self.refusal(ErrorCode::RequestTimedOut, why))
+            let reason = "delayed delivery has not checkpointed these records yet";
+            Err(self.rejection(ErrorCode::RequestTimedOut, reason))
         };
         or(released, late).await
     }
 }
 
 /// Validates the delay of every record in a well-formed batch.
-pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), BatchRefusal> {
+pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), BatchRejection> {
     let (now, mut records, mut headers) = (clock::timestamp(), Vec::new(), 0);
     for (index, record) in (0..).zip(batch.records()) {
-        let record = record.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        let record = record.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         headers += record.headers().len();
         if index >= MAX_BATCH_RECORDS || headers > MAX_BATCH_HEADERS {
             let message = format!(
                 "with delayed delivery, a batch may have at most {MAX_BATCH_RECORDS} records and {MAX_BATCH_HEADERS} headers"
             );
-            return Err(Refusal::new(ErrorCode::MessageTooLarge, message).into());
+            return Err(Rejection::new(ErrorCode::MessageTooLarge, message).into());
         }
         if let Err(error) = Delay::of(&record).and_then(|delay| delay.check(now, max_ms))
             && records.len() < MAX_NAMED
@@ -161,8 +161,8 @@ pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), Batc
     let Some(RecordFault { index, what }) = records.first() else {
         return Ok(());
     };
-    let refusal = Refusal::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));
-    Err(BatchRefusal { refusal, records })
+    let rejection = Rejection::new(ErrorCode::InvalidRecord, format!("record {index}: {what}"));
+    Err(BatchRejection { rejection, records })
 }
 
 /// Rejects a record that would exceed `max.message.bytes` with the headers of its delivery. A full
@@ -171,7 +171,7 @@ pub(super) fn check_delivered_len(
     batch: &Unpacked<'_>,
     batch_len: usize,
     max_message_bytes: usize,
-) -> Result<(), BatchRefusal> {
+) -> Result<(), BatchRejection> {
     /// Upper bounds on the bytes that encode a batch's only record and a header, without contents.
     const RECORD_OVERHEAD: usize = 20;
     const HEADER_OVERHEAD: usize = 8;
@@ -190,5 +190,5 @@ pub(super) fn check_delivered_len(
         "with delayed delivery, a record must be {} bytes below max.message.bytes",
         Delivery::HEADERS_LEN
     );
-    Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
+    Err(Rejection::new(ErrorCode::MessageTooLarge, message).into())
 }

@@ -54,7 +54,7 @@ impl Writes<'_> {
         let (before, since) = self.written.get();
         if before != end {
             let now = millrace_runtime::now();
-            self.device.wait_estimate.took(now - since);
+            self.device.wait_estimate.record_wait(now - since);
             let (count, time) = self.device.totals.get();
             self.device.totals.set((count + 1, time + (now - since)));
             self.written.set((end, now));
@@ -64,7 +64,7 @@ impl Writes<'_> {
 
     /// Keeps the shard awake, if worthwhile, for an awaited write of `len` bytes.
     pub(super) fn are_awaited(&self, len: usize) {
-        if Spinner::is_worth_it(len)
+        if Spinner::is_small_transfer(len)
             && let Some(time) = self.device.wait_estimate.next()
         {
             self.device.spinner.expect_within(time);

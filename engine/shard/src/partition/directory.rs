@@ -9,7 +9,7 @@ use millrace_config::data_dir::{DirectoryIndex, DirectoryState};
 use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_storage::disk::{IoQueue, ShardDisk};
 use millrace_storage::{HighWatermarks, Storage};
@@ -119,10 +119,10 @@ impl Directory {
     }
 
     /// Returns `KAFKA_STORAGE_ERROR` if the directory has failed.
-    pub fn check_online(&self) -> Result<(), Refusal> {
+    pub fn check_online(&self) -> Result<(), Rejection> {
         let failure = self.state().failure();
         failure.map_or(Ok(()), |reason| {
-            Err(self.refusal(&format!("is offline: {reason}")))
+            Err(self.rejection(&format!("is offline: {reason}")))
         })
     }
 
@@ -135,9 +135,9 @@ impl Directory {
     }
 
     /// Builds a retriable error. `problem` completes a sentence about the directory.
-    pub fn refusal(&self, problem: &str) -> Refusal {
+    pub fn rejection(&self, problem: &str) -> Rejection {
         let message = format!("data directory {} {problem}", self.state().path().display());
-        Refusal::new(ErrorCode::KafkaStorageError, message)
+        Rejection::new(ErrorCode::KafkaStorageError, message)
     }
 
     /// Describes the directory and its free space for error messages.

@@ -9,14 +9,14 @@ use millrace_net::TimeSlice;
 use slab::Slab;
 
 use super::Partition;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::tasks;
 
 /// The changed partitions of a shard, each listed at most once.
 #[derive(Default)]
 pub(crate) struct DirtyList {
     queue: RefCell<VecDeque<Weak<Partition>>>,
-    added: Notice,
+    added: Notify,
     is_served: Cell<bool>,
     /// Partitions with a journal write ahead. A log must not be reopened or removed before it ends.
     retained: RefCell<Slab<Rc<Partition>>>,
@@ -68,7 +68,7 @@ impl Server {
                 partition.follow_journal();
                 partition.notify_watchers();
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
     }
 }

@@ -59,7 +59,7 @@ impl Partition {
             since,
             is_late: clock::timestamp().0.saturating_sub(since.0) > longest,
         };
-        if held_back.is_late && self.reports.note_late_transaction(start) {
+        if held_back.is_late && self.reports.record_late_transaction(start) {
             millrace_log::warn!(
                 partition = self.name(),
                 producer = producer.id.0,

@@ -1,13 +1,13 @@
 //! The rules of a partition whose topic is a mirror or has been.
 
 use millrace_model::{ErrorCode, LeaderEpoch, MirrorStage, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::{BatchInput, Partition};
 
 impl Partition {
     /// Admits the source's batches while the topic is copied, and producers after its promotion.
-    pub(super) fn admit_to_mirror(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
+    pub(super) fn admit_to_mirror(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
         let settings = self.log.settings();
         let Some(state) = &settings.mirror else {
             return Ok(());
@@ -16,7 +16,7 @@ impl Partition {
             let stamp = sent.stamp();
             stamp.is_some_and(|it| (0..state.first_producer_id.0).contains(&it.id.0))
         };
-        let (code, why) = match (sent, state.stage) {
+        let (code, reason) = match (sent, state.stage) {
             (BatchInput::Marker(..), _) => return Ok(()),
             (BatchInput::Mirrored(..), stage) if stage.copies() => return Ok(()),
             (BatchInput::Mirrored(..), _) => (ErrorCode::PolicyViolation, "the copy has stopped"),
@@ -34,7 +34,7 @@ impl Partition {
                 "the topic is a read-only mirror",
             ),
         };
-        Err(self.refusal(code, why))
+        Err(self.rejection(code, reason))
     }
 
     /// Returns where the copied records end.

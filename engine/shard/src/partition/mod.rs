@@ -52,7 +52,7 @@ use millrace_model::{
     Companion, Companions, ErrorCode, LogId, MARKER_FRAME_LEN, Offset, ProducerStamp, RecordBatch,
     Timestamp, TopicSettings, TransactionFlow, TransactionMarker,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Input};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::{Appended, Guard, Latch, Log, LogProblem};
@@ -78,8 +78,8 @@ use journaling::Member;
 pub use journaling::{JournalGroup, Journaling, Journals};
 pub(crate) use other_copies::RESTART_TIMEOUT;
 pub(crate) use rebuild::{CopyResponse, OtherReplica, OtherReplicas, Sources};
-pub use records::{BatchRefusal, ValidationLevel, ValidationSampler};
-pub use remote::{Access, LogRead, RemoteReadFailure, RemoteReadStats, Residence, time_of};
+pub use records::{BatchRejection, ValidationLevel, ValidationSampler};
+pub use remote::{Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, time_of};
 pub(crate) use remote::{PendingCheck, RemoteStores};
 use remote::{RemoteLog, Source};
 pub use repair::Remedy;
@@ -205,7 +205,7 @@ pub struct ProducedBatch<'a> {
     /// The recipient of the result.
     pub completion: Rc<dyn Settle>,
     /// The batch's position at the recipient.
-    pub place: LaneSlot,
+    pub slot: LaneSlot,
     /// The replicas that must have the batch before it is acknowledged.
     pub acks: Acks,
 }
@@ -223,9 +223,9 @@ pub fn checked(
 
 /// Returns the error of a new leader that does not know the high watermark yet; see
 /// [`Partition::visible_end`].
-pub fn end_unknown() -> Refusal {
+pub fn end_unknown() -> Rejection {
     let message = "the new leader does not know the high watermark yet";
-    Refusal::new(ErrorCode::OffsetNotAvailable, message)
+    Rejection::new(ErrorCode::OffsetNotAvailable, message)
 }
 
 impl Partition {
@@ -304,7 +304,7 @@ impl Partition {
     }
 
     /// Counts the data sent to a consumer in the metrics.
-    pub fn count_out(&self, run: &crate::pages::Run) {
+    pub fn count_consumed(&self, run: &crate::pages::Run) {
         self.stats.consumed(run, self.follows());
     }
 
@@ -364,15 +364,15 @@ impl Partition {
 
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
-    pub fn end(&self, why: ErrorCode) {
+    pub fn end(&self, reason: ErrorCode) {
         if is_planted(Planted::UntoldWaiters) {
-            self.ended.raise(why);
+            self.ended.raise(reason);
             return self.leave();
         }
         self.settle();
-        self.ended.raise(why);
+        self.ended.raise(reason);
         for acks in [Acks::All, Acks::Leader] {
-            self.lose(acks, Offset::ZERO, why);
+            self.lose(acks, Offset::ZERO, reason);
         }
         self.leave();
         self.context.problems.note(
@@ -389,7 +389,7 @@ impl Partition {
         &self,
         query: impl Fn() -> F + 'static,
     ) -> bool {
-        self.confirmation.answer(query).await
+        self.confirmation.result(query).await
     }
 
     /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
@@ -408,7 +408,7 @@ impl Partition {
     ///
     /// # Errors
     /// The reason why the batch is rejected.
-    pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Refusal> {
+    pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Rejection> {
         let (sent, turn) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
@@ -416,7 +416,7 @@ impl Partition {
         let result = self.take(sent, produced.acks);
         let appended = millrace_runtime::now();
         self.stats.spent(&mut trace, Stage::Append, appended - turn);
-        let stored = result.inspect_err(|refusal| self.stats.refused(refusal.code))?;
+        let stored = result.inspect_err(|rejection| self.stats.rejected(rejection.code))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
         }
@@ -425,25 +425,25 @@ impl Partition {
             trace,
             appended,
             produced.completion,
-            produced.place,
+            produced.slot,
             produced.acks,
         );
         Ok(())
     }
 
-    fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Refusal> {
-        self.settle_taken_back();
+    fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
+        self.fail_rolled_back();
         self.check_turn(|| sent.stamp())
-            .map_err(|code| Refusal::new(code, "an earlier batch was rejected"))?;
+            .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
         let admitted = self.admit(acks);
-        let admitted = admitted.map_err(|code| Refusal::new(code, not_admitted(code)));
+        let admitted = admitted.map_err(|code| Rejection::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
             if !self.accepts_produced() {
                 return Err(self
                     .directory()
-                    .refusal("is not keeping up with its writes"));
+                    .rejection("is not keeping up with its writes"));
             }
-            if self.upload.refuses_appends.get() {
+            if self.upload.rejects_appends.get() {
                 self.admit_with_backlog(sent)?;
             }
             if self.is_mirror.get() {
@@ -455,7 +455,7 @@ impl Partition {
             let now = clock::timestamp();
             let check = |keys: Result<(), ErrorCode>| {
                 let message = "the topic is compacted, and a record has no key";
-                keys.map_err(|code| Refusal::new(code, message))
+                keys.map_err(|code| Rejection::new(code, message))
             };
             let appended = match sent {
                 BatchInput::Frame(chunks, keys) => {
@@ -474,34 +474,34 @@ impl Partition {
                 BatchInput::Marker(marker, flow) => self.log.append_marker(now, marker, flow),
                 BatchInput::Mirrored(batch, time) => self.log.append_mirrored(now, *batch, time),
             };
-            let appended = appended.inspect_err(|error| self.count_refused_producer(error));
-            match appended.map_err(|error| self.refusal(error.code(), error))? {
+            let appended = appended.inspect_err(|error| self.count_rejected_producer(error));
+            match appended.map_err(|error| self.rejection(error.code(), error))? {
                 // The producer state still remembers the lost batch.
                 known if known.duplicate && self.is_lost_at(known.base_offset) => {
-                    let why = "the batch was stored but has been lost to corruption";
-                    Err(self.refusal(ErrorCode::OutOfOrderSequenceNumber, why))
+                    let reason = "the batch was stored but has been lost to corruption";
+                    Err(self.rejection(ErrorCode::OutOfOrderSequenceNumber, reason))
                 }
                 appended => Ok(appended),
             }
         });
-        taken.inspect_err(|refusal| {
+        taken.inspect_err(|rejection| {
             // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
             // goes back to its producer.
             let is_kept = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
-                && refusal.code == ErrorCode::ThrottlingQuotaExceeded;
+                && rejection.code == ErrorCode::ThrottlingQuotaExceeded;
             if !is_kept {
-                self.note_refused(|| sent.stamp(), refusal.code);
+                self.record_rejected(|| sent.stamp(), rejection.code);
             }
         })
     }
 
     /// Counts a frame that was rejected before it reached the log.
-    pub fn count_refused(&self, code: ErrorCode) {
-        self.stats.refused(code);
+    pub fn count_rejected(&self, code: ErrorCode) {
+        self.stats.rejected(code);
     }
 
     /// Builds an error whose message names the partition and, if it is the cause, the full disk.
-    fn refusal(&self, code: ErrorCode, why: impl std::fmt::Display) -> Refusal {
+    fn rejection(&self, code: ErrorCode, reason: impl std::fmt::Display) -> Rejection {
         let name = self.name();
         let message = match self.log.problem() {
             Some(LogProblem::Latched(Latch::Full)) if code == ErrorCode::KafkaStorageError => {
@@ -510,14 +510,14 @@ impl Partition {
                     "{name}: the disk of broker {broker} is full ({space}); records are refused until there is room"
                 )
             }
-            _ => format!("{name}: {why}"),
+            _ => format!("{name}: {reason}"),
         };
-        Refusal::new(code, message)
+        Rejection::new(code, message)
     }
 
     /// Fails the unwritten frames that a full disk has rolled back, before the log can assign their
     /// offsets again.
-    fn settle_taken_back(&self) {
+    fn fail_rolled_back(&self) {
         if self.log.is_latched() && !is_planted(Planted::TakenBackCounts) {
             self.settle();
         }
@@ -529,7 +529,7 @@ impl Partition {
         trace: Trace,
         now: Instant,
         completion: Rc<dyn Settle>,
-        place: LaneSlot,
+        slot: LaneSlot,
         acks: Acks,
     ) {
         // The other companions hold the broker's own records, which are not the topic's traffic.
@@ -542,7 +542,7 @@ impl Partition {
             ack: Ack::appended(stored.base_offset, stored.append_timestamp, log_start),
             producer: stored.producer,
             completion,
-            place,
+            slot,
             trace,
             appended: now,
             durable: None,
@@ -551,11 +551,11 @@ impl Partition {
         // A duplicate, or any frame with write.caching, may be acknowledged at once.
         self.settle();
         self.write();
-        self.note_deadline();
+        self.record_deadline();
     }
 
     /// Schedules a wake-up for the log's next deadline, which may have moved earlier.
-    fn note_deadline(&self) {
+    fn record_deadline(&self) {
         if let Some(deadline) = self.log.next_deadline() {
             self.context.wake_for(self.id, deadline);
         }
@@ -566,8 +566,8 @@ impl Partition {
         let min = settings.min_insync_replicas;
         self.is_mirror.set(settings.mirror.is_some());
         self.log.apply_settings(settings);
-        self.note_tiering();
-        self.note_deadline();
+        self.record_tiering();
+        self.record_deadline();
         self.handle_input(Input::MinInSync(min));
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, ReplicaSource, Replicas};
 
@@ -25,7 +25,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// The frames that a source sends, which are empty if it has lost them or never had them.
 /// `OFFSET_OUT_OF_RANGE` means that its log does not match the request, and `INVALID_REQUEST` comes
 /// from an earlier release.
-pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, Refusal>>>>;
+pub(crate) type CopyResponse = Pin<Box<dyn Future<Output = Result<Vec<u8>, Rejection>>>>;
 
 /// A shard's access to the replicas on other brokers.
 pub(crate) trait OtherReplicas {
@@ -58,7 +58,7 @@ pub(crate) struct Sources {
     /// The brokers that did not respond, and may have the frames.
     unreachable: RefCell<BTreeSet<BrokerId>>,
     /// The error of a bucket that may have them.
-    pub(crate) bucket_error: RefCell<Option<Refusal>>,
+    pub(crate) bucket_error: RefCell<Option<Rejection>>,
     /// Whether every other replica has responded that it lacks the same frame.
     is_lost: Cell<bool>,
 }
@@ -158,7 +158,7 @@ impl Partition {
         };
         match replicas.read(leader.broker, self.id, request).await {
             Ok(frames) => Some(!frames.is_empty()),
-            Err(refusal) => match refusal.code {
+            Err(rejection) => match rejection.code {
                 ErrorCode::InvalidRequest => Some(true),
                 ErrorCode::OffsetOutOfRange | ErrorCode::KafkaStorageError => Some(false),
                 _ => None,

@@ -37,7 +37,7 @@ use millrace_model::{
     ErrorCode, FRAME_HEADER_LEN, ProduceLimits, RecordBatch, Timestamp, TimestampType,
     TopicSettings, frame_for_batch,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 
 use super::Partition;
@@ -47,18 +47,18 @@ use crate::clock;
 
 /// Maximum bytes of records validated on the shard. This takes about 2 ms for the smallest records,
 /// and a tenth of that for typical ones.
-const AT_ONCE: usize = 256 << 10;
+const MAX_INLINE_BYTES: usize = 256 << 10;
 
 /// Maximum size of a compressed batch that is decompressed on the shard. Most larger ones expand
-/// beyond [`AT_ONCE`].
-const PACKED_AT_ONCE: usize = AT_ONCE / 4;
+/// beyond [`MAX_INLINE_BYTES`].
+const MAX_INLINE_COMPRESSED_BYTES: usize = MAX_INLINE_BYTES / 4;
 
 /// Maximum number of a shard's batches on blocking threads at once. The same threads create files,
 /// which a log waits for when it rolls a segment.
-const APART: usize = 2;
+const MAX_OFFLOADED_BATCHES: usize = 2;
 
 /// Maximum size of the decompression buffer that a thread retains.
-const MOST_KEPT: usize = 4 << 20;
+const MAX_RETAINED_BYTES: usize = 4 << 20;
 
 /// Maximum number of invalid records listed in an error. Clients report the remaining records as
 /// failed because of them.
@@ -72,7 +72,7 @@ const ONE_IN: u32 = 128;
 
 thread_local! {
     /// This shard's permits for the blocking threads.
-    static TURNS: MemoryBudget = MemoryBudget::new(APART, usize::MAX);
+    static TURNS: MemoryBudget = MemoryBudget::new(MAX_OFFLOADED_BATCHES, usize::MAX);
     /// Allows one batch per shard to grow although the memory budget is exhausted.
     static OVERDRAFT: MemoryBudget = MemoryBudget::new(1, usize::MAX);
     /// The codec state of each shard and each blocking thread.
@@ -87,7 +87,7 @@ struct Tools {
 
 impl Tools {
     fn shrink(&mut self) {
-        if self.scratch.capacity() > MOST_KEPT {
+        if self.scratch.capacity() > MAX_RETAINED_BYTES {
             self.scratch = Decompressor::new();
         }
     }
@@ -95,16 +95,16 @@ impl Tools {
 
 /// The reason why a batch is rejected, and the offending records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BatchRefusal {
-    pub refusal: Refusal,
+pub struct BatchRejection {
+    pub rejection: Rejection,
     /// Empty if the batch is rejected as a whole.
     pub records: Vec<RecordFault>,
 }
 
-impl From<Refusal> for BatchRefusal {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for BatchRejection {
+    fn from(rejection: Rejection) -> Self {
         let records = Vec::new();
-        Self { refusal, records }
+        Self { rejection, records }
     }
 }
 
@@ -149,7 +149,7 @@ enum Inspection {
     Good,
     /// Store this batch instead.
     Instead(Bytes),
-    Refused(BatchRefusal),
+    Rejected(BatchRejection),
     /// The inspection would exceed the caller's limit.
     TooMuch,
 }
@@ -158,26 +158,26 @@ impl Partition {
     /// Validates a batch's records and replaces the batch if the topic stores it differently.
     /// Returns `None` if that would take too long on the shard; the caller then uses
     /// [`Self::check_records`].
-    pub fn look_at_records(
+    pub fn validate_records(
         &self,
         batch: &mut Bytes,
         validation: ValidationLevel,
-    ) -> Option<Result<(), BatchRefusal>> {
+    ) -> Option<Result<(), BatchRejection>> {
         let Ok(header) = BatchHeader::parse(batch) else {
             // The log reports the malformed header.
             return Some(Ok(()));
         };
         let requirements = self.requirements();
-        let looked = match requirements.reason(&header, validation) {
+        let inspected = match requirements.reason(&header, validation) {
             None => Inspection::Good,
             Some(Reason::Recompress(_)) => Inspection::TooMuch,
             Some(Reason::Look) if is_long(&header) => Inspection::TooMuch,
-            Some(Reason::Look) => requirements.look(batch, validation, AT_ONCE),
+            Some(Reason::Look) => requirements.inspect(batch, validation, MAX_INLINE_BYTES),
         };
-        self.validation_result(looked, batch)
+        self.validation_result(inspected, batch)
     }
 
-    /// Like [`Self::look_at_records`], but moves expensive work to a blocking thread. If the batch
+    /// Like [`Self::validate_records`], but moves expensive work to a blocking thread. If the batch
     /// has grown, returns the permit from `budget` for the growth.
     ///
     /// # Errors
@@ -187,8 +187,8 @@ impl Partition {
         batch: &mut Bytes,
         validation: ValidationLevel,
         budget: &MemoryBudget,
-    ) -> Result<Option<Permit>, BatchRefusal> {
-        if let Some(result) = self.look_at_records(batch, validation) {
+    ) -> Result<Option<Permit>, BatchRejection> {
+        if let Some(result) = self.validate_records(batch, validation) {
             return result.map(|()| None);
         }
         let requirements = self.requirements();
@@ -198,17 +198,17 @@ impl Partition {
         };
         let looking = {
             let batch = batch.clone();
-            move || match requirements.look(&batch, validation, limit) {
-                Inspection::TooMuch => requirements.look_in_parts(&batch),
+            move || match requirements.inspect(&batch, validation, limit) {
+                Inspection::TooMuch => requirements.inspect_in_parts(&batch),
                 inspection => inspection,
             }
         };
         let turns = TURNS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
         let _turn = turns.acquire(1).await;
-        let looked = blocking(looking).await;
+        let inspected = blocking(looking).await;
         let sent = batch.len();
-        if let Some(result) = self.validation_result(looked, batch) {
+        if let Some(result) = self.validation_result(inspected, batch) {
             result?;
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
@@ -217,8 +217,8 @@ impl Partition {
             return Ok(None);
         }
         let message = format!("the records decompress to more than {limit} bytes");
-        self.stats.refused(ErrorCode::MessageTooLarge);
-        Err(Refusal::new(ErrorCode::MessageTooLarge, message).into())
+        self.stats.rejected(ErrorCode::MessageTooLarge);
+        Err(Rejection::new(ErrorCode::MessageTooLarge, message).into())
     }
 
     /// Applies [`Self::check_records`] to the batch in a complete frame from `client`.
@@ -242,9 +242,9 @@ impl Partition {
         let sent = batch_of(frame, header.len);
         let mut batch = sent.clone();
         let checked = self.check_records(&mut batch, validation, budget).await;
-        let growth = checked.map_err(|refused| {
+        let growth = checked.map_err(|rejected| {
             client.restart_validation();
-            refused.refusal.code
+            rejected.rejection.code
         })?;
         // A client seals its frames for the partition, not for the waiting log.
         if batch.as_ptr() != sent.as_ptr() || self.delays.is_some() {
@@ -258,22 +258,22 @@ impl Partition {
 
     /// Identifies the records that made the log reject a batch, if the batch is small enough to
     /// inspect on the shard.
-    pub fn blame(&self, refusal: Refusal, batch: &[u8]) -> BatchRefusal {
+    pub fn find_invalid_records(&self, rejection: Rejection, batch: &[u8]) -> BatchRejection {
         let is_of_records = matches!(
-            refusal.code,
+            rejection.code,
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp
         );
         let records = match RecordBatch::check(batch) {
-            Ok(batch) if is_of_records && batch.bytes().len() <= AT_ONCE => {
+            Ok(batch) if is_of_records && batch.bytes().len() <= MAX_INLINE_BYTES => {
                 let rules = self.requirements().rules();
                 TOOLS.with_borrow_mut(|tools| {
-                    let unpacked = batch.unpack(&mut tools.scratch, AT_ONCE);
+                    let unpacked = batch.unpack(&mut tools.scratch, MAX_INLINE_BYTES);
                     unpacked.map_or_else(|_| Vec::new(), |all| all.faults(&rules, MAX_NAMED).1)
                 })
             }
             _ => Vec::new(),
         };
-        BatchRefusal { refusal, records }
+        BatchRejection { rejection, records }
     }
 
     fn requirements(&self) -> TopicRequirements {
@@ -284,18 +284,18 @@ impl Partition {
 
     fn validation_result(
         &self,
-        looked: Inspection,
+        inspected: Inspection,
         batch: &mut Bytes,
-    ) -> Option<Result<(), BatchRefusal>> {
-        match looked {
+    ) -> Option<Result<(), BatchRejection>> {
+        match inspected {
             Inspection::Good => Some(Ok(())),
             Inspection::Instead(other) => {
                 *batch = other;
                 Some(Ok(()))
             }
-            Inspection::Refused(refused) => {
-                self.stats.refused(refused.refusal.code);
-                Some(Err(refused))
+            Inspection::Rejected(rejected) => {
+                self.stats.rejected(rejected.rejection.code);
+                Some(Err(rejected))
             }
             Inspection::TooMuch => None,
         }
@@ -375,7 +375,7 @@ impl TopicRequirements {
 
     /// Inspects at most `limit` bytes of records. Errors in the batch header or CRC are left to the
     /// log.
-    fn look(&self, batch: &[u8], validation: ValidationLevel, limit: usize) -> Inspection {
+    fn inspect(&self, batch: &[u8], validation: ValidationLevel, limit: usize) -> Inspection {
         if batch.len() > limit {
             return Inspection::TooMuch;
         }
@@ -385,23 +385,23 @@ impl TopicRequirements {
         let Some(reason) = self.reason(batch.header(), validation) else {
             return Inspection::Good;
         };
-        let looked = TOOLS.with_borrow_mut(|tools| {
+        let inspected = TOOLS.with_borrow_mut(|tools| {
             let records = match batch.unpack(&mut tools.scratch, limit) {
                 Ok(records) => records,
                 Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
                     return Inspection::TooMuch;
                 }
-                Err(error) => return Inspection::Refused(refusal(&error).into()),
+                Err(error) => return Inspection::Rejected(rejection(&error).into()),
             };
             let latest = match self.validate_records(batch.header(), records.survey()) {
                 Ok(latest) => latest,
-                Err(refusal) => {
+                Err(rejection) => {
                     let (_, records) = records.faults(&self.rules(), MAX_NAMED);
-                    return Inspection::Refused(BatchRefusal { refusal, records });
+                    return Inspection::Rejected(BatchRejection { rejection, records });
                 }
             };
             if self.max_delay_ms > 0
-                && let Err(refused) = check_delays(&records, self.max_delay_ms).and_then(|()| {
+                && let Err(rejected) = check_delays(&records, self.max_delay_ms).and_then(|()| {
                     check_delivered_len(
                         &records,
                         batch.bytes().len(),
@@ -409,7 +409,7 @@ impl TopicRequirements {
                     )
                 })
             {
-                return Inspection::Refused(refused);
+                return Inspection::Rejected(rejected);
             }
             let stored = match reason {
                 Reason::Recompress(codec) => records
@@ -420,16 +420,16 @@ impl TopicRequirements {
             match stored {
                 Ok(None) => Inspection::Good,
                 Ok(Some(other)) => Inspection::Instead(other.into()),
-                Err(error) => Inspection::Refused(refusal(&error).into()),
+                Err(error) => Inspection::Rejected(rejection(&error).into()),
             }
         });
         // Release a large buffer, because the next batch may not come soon.
         TOOLS.with_borrow_mut(Tools::shrink);
-        looked
+        inspected
     }
 
-    /// Inspects a batch that is too large for [`Self::look`], if the topic stores it as it is.
-    fn look_in_parts(&self, batch: &[u8]) -> Inspection {
+    /// Inspects a batch that is too large for [`Self::inspect`], if the topic stores it as it is.
+    fn inspect_in_parts(&self, batch: &[u8]) -> Inspection {
         let is_eligible = |it: &RecordBatch<'_>| {
             self.must_unpack()
                 && self.max_delay_ms == 0
@@ -442,7 +442,7 @@ impl TopicRequirements {
             Ok(latest) => self
                 .redated(&batch, latest)
                 .map_or(Inspection::Good, |it| Inspection::Instead(it.into())),
-            Err(refusal) => Inspection::Refused(refusal.into()),
+            Err(rejection) => Inspection::Rejected(rejection.into()),
         }
     }
 
@@ -451,16 +451,16 @@ impl TopicRequirements {
         &self,
         header: &BatchHeader,
         survey: Result<RecordSummary, BatchError>,
-    ) -> Result<Timestamp, Refusal> {
-        let survey = survey.map_err(|error| refusal(&error))?;
+    ) -> Result<Timestamp, Rejection> {
+        let survey = survey.map_err(|error| rejection(&error))?;
         let times = self.limits.check_times(header, &survey, clock::timestamp());
-        times.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        times.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         match self.needs_key && survey.any_keyless {
             false => Ok(survey.latest),
             true => {
                 let message =
                     "the batch has records without a key, which a compacted topic requires";
-                Err(Refusal::new(ErrorCode::InvalidRecord, message))
+                Err(Rejection::new(ErrorCode::InvalidRecord, message))
             }
         }
     }
@@ -476,19 +476,19 @@ impl TopicRequirements {
     }
 }
 
-fn refusal(error: &BatchError) -> Refusal {
+fn rejection(error: &BatchError) -> Rejection {
     let code = match error {
         // The batch fit in a frame as sent, but does not in the topic's codec.
         BatchError::Length { .. } => ErrorCode::MessageTooLarge,
         BatchError::Compression(CompressionError::TooLarge { .. }) => ErrorCode::MessageTooLarge,
         error => error.code(),
     };
-    Refusal::new(code, error.to_string())
+    Rejection::new(code, error.to_string())
 }
 
-/// Returns whether the batch is likely to expand beyond [`AT_ONCE`].
+/// Returns whether the batch is likely to expand beyond [`MAX_INLINE_BYTES`].
 fn is_long(header: &BatchHeader) -> bool {
-    header.compression != Compression::None && header.len > PACKED_AT_ONCE
+    header.compression != Compression::None && header.len > MAX_INLINE_COMPRESSED_BYTES
 }
 
 /// Length of the frame header plus the batch header.
@@ -569,13 +569,13 @@ mod tests {
         }
     }
 
-    fn look(settings: &TopicSettings, batch: &[u8], limit: usize) -> Inspection {
-        TopicRequirements::of(settings).look(batch, ValidationLevel::Records, limit)
+    fn inspect(settings: &TopicSettings, batch: &[u8], limit: usize) -> Inspection {
+        TopicRequirements::of(settings).inspect(batch, ValidationLevel::Records, limit)
     }
 
-    fn refused(settings: &TopicSettings, batch: &[u8]) -> BatchRefusal {
-        match look(settings, batch, AT_ONCE) {
-            Inspection::Refused(refused) => refused,
+    fn rejected(settings: &TopicSettings, batch: &[u8]) -> BatchRejection {
+        match inspect(settings, batch, MAX_INLINE_BYTES) {
+            Inspection::Rejected(rejected) => rejected,
             other => panic!("{other:?}"),
         }
     }
@@ -584,15 +584,18 @@ mod tests {
     fn records_without_a_key_are_reported() {
         let keys: [Option<&[u8]>; 4] = [Some(b"a"), None, Some(b""), None];
         for compression in Compression::ALL {
-            let refused = refused(&compacted(), &batch(&keys, b"v", compression));
-            assert_eq!(refused.refusal.code, ErrorCode::InvalidRecord);
-            let places: Vec<u32> = refused.records.iter().map(|fault| fault.index).collect();
+            let rejected = rejected(&compacted(), &batch(&keys, b"v", compression));
+            assert_eq!(rejected.rejection.code, ErrorCode::InvalidRecord);
+            let places: Vec<u32> = rejected.records.iter().map(|fault| fault.index).collect();
             assert_eq!(places, [1, 3], "{compression}");
         }
         let good = batch(&[Some(b"a"), Some(b"")], b"v", Compression::None);
-        assert_eq!(look(&compacted(), &good, AT_ONCE), Inspection::Good);
+        assert_eq!(
+            inspect(&compacted(), &good, MAX_INLINE_BYTES),
+            Inspection::Good
+        );
         let many = batch(&[None; 2 * MAX_NAMED], b"", Compression::None);
-        assert_eq!(refused(&compacted(), &many).records.len(), MAX_NAMED);
+        assert_eq!(rejected(&compacted(), &many).records.len(), MAX_NAMED);
     }
 
     #[test]
@@ -605,12 +608,20 @@ mod tests {
 
     #[test]
     fn decompression_stops_at_the_limit() {
-        let value = vec![0; 2 * AT_ONCE];
+        let value = vec![0; 2 * MAX_INLINE_BYTES];
         for compression in Compression::ALL {
             let batch = batch(&[Some(b"k")], &value, compression);
-            let look = |limit| look(&compacted(), &batch, limit);
-            assert_eq!(look(AT_ONCE), Inspection::TooMuch, "{compression}");
-            assert_eq!(look(3 * AT_ONCE), Inspection::Good, "{compression}");
+            let inspect = |limit| inspect(&compacted(), &batch, limit);
+            assert_eq!(
+                inspect(MAX_INLINE_BYTES),
+                Inspection::TooMuch,
+                "{compression}"
+            );
+            assert_eq!(
+                inspect(3 * MAX_INLINE_BYTES),
+                Inspection::Good,
+                "{compression}"
+            );
         }
     }
 
@@ -619,7 +630,7 @@ mod tests {
         let keys: [Option<&[u8]>; 3] = [None; 3];
         for compression in Compression::ALL.into_iter().skip(1) {
             let good = batch(&keys, b"a value with room", compression);
-            assert_eq!(look(&topic(), &good, AT_ONCE), Inspection::Good);
+            assert_eq!(inspect(&topic(), &good, MAX_INLINE_BYTES), Inspection::Good);
             // A wrong codec, a wrong record count, and garbage.
             let other = (compression as u16 % 4 + 1).to_be_bytes();
             let more = [
@@ -634,11 +645,11 @@ mod tests {
                 (23, &more[..]),
                 (BATCH_HEADER_LEN, &rubbish[..]),
             ] {
-                let refused = refused(&topic(), &with(&good, at, value));
+                let rejected = rejected(&topic(), &with(&good, at, value));
                 assert_eq!(
-                    refused.refusal.code,
+                    rejected.rejection.code,
                     ErrorCode::InvalidRecord,
-                    "{refused:?}"
+                    "{rejected:?}"
                 );
             }
         }
@@ -650,7 +661,7 @@ mod tests {
         for wrong in [-1, 0, i64::MAX] {
             let wrong = with(&good, 35, &i64::to_be_bytes(wrong));
             assert_eq!(
-                look(&topic(), &wrong, AT_ONCE),
+                inspect(&topic(), &wrong, MAX_INLINE_BYTES),
                 Inspection::Instead(good.clone())
             );
         }
@@ -665,7 +676,7 @@ mod tests {
             };
             for sent in Compression::ALL {
                 let batch = batch(&[None, Some(b"k")], &[b'x'; 500], sent);
-                let stored = match look(&settings, &batch, AT_ONCE) {
+                let stored = match inspect(&settings, &batch, MAX_INLINE_BYTES) {
                     Inspection::Good => batch.clone(),
                     Inspection::Instead(other) => other,
                     other => panic!("{other:?}"),
@@ -675,8 +686,8 @@ mod tests {
                 assert_eq!(stored.compression(), codec);
                 let (mut one, mut other) = (Decompressor::new(), Decompressor::new());
                 let sent = RecordBatch::check(&batch).unwrap();
-                let sent = sent.records(&mut one, AT_ONCE).unwrap();
-                let stored = stored.records(&mut other, AT_ONCE).unwrap();
+                let sent = sent.records(&mut one, MAX_INLINE_BYTES).unwrap();
+                let stored = stored.records(&mut other, MAX_INLINE_BYTES).unwrap();
                 assert!(sent.map(Result::unwrap).eq(stored.map(Result::unwrap)));
             }
         }

@@ -27,7 +27,7 @@ impl ReportFilter {
     }
 
     /// Records the log's current problem, if any. Returns whether it differs from the last one.
-    pub(super) fn note_problem(&self, problem: Option<&LogProblem>) -> bool {
+    pub(super) fn record_problem(&self, problem: Option<&LogProblem>) -> bool {
         let has_changed = self.problem.borrow().as_ref() != problem;
         if has_changed {
             self.problem.replace(problem.cloned());
@@ -36,13 +36,13 @@ impl ReportFilter {
     }
 
     /// Records that the transaction that begins at `start` is late. Returns whether that is new.
-    pub(super) fn note_late_transaction(&self, start: Offset) -> bool {
+    pub(super) fn record_late_transaction(&self, start: Offset) -> bool {
         self.late_transaction.replace(Some(start)) != Some(start)
     }
 
     /// Records that `reader` has reached the lost records that begin at `from`. Returns whether
     /// that is new.
-    pub(super) fn note_loss(&self, from: Offset, reader: u64) -> bool {
+    pub(super) fn record_loss(&self, from: Offset, reader: u64) -> bool {
         let mut losses = self.losses.borrow_mut();
         if losses.len() >= MAX_LOSSES {
             losses.clear();

@@ -20,8 +20,8 @@ impl Partition {
         &self,
         stamp: impl Fn() -> Option<ProducerStamp>,
     ) -> Result<(), ErrorCode> {
-        let refused_sequences = &self.context.refused_sequences;
-        if refused_sequences.is_empty() {
+        let rejected_sequences = &self.context.rejected_sequences;
+        if rejected_sequences.is_empty() {
             return Ok(());
         }
         let Some(stamp) = stamp() else {
@@ -29,7 +29,7 @@ impl Partition {
         };
         let in_turn = self.log.is_in_turn(&stamp);
         if in_turn {
-            refused_sequences.forget_committed(self.id, stamp, |base_sequence| {
+            rejected_sequences.forget_committed(self.id, stamp, |base_sequence| {
                 let offset = self.log.offset_of_batch(&ProducerStamp {
                     base_sequence,
                     ..stamp
@@ -37,23 +37,27 @@ impl Partition {
                 offset.is_some_and(|offset| offset >= self.last_high_watermark())
             });
         }
-        match refused_sequences.refuses(self.id, stamp, in_turn) {
+        match rejected_sequences.rejects(self.id, stamp, in_turn) {
             Some(code) => Err(code),
             None => Ok(()),
         }
     }
 
     /// Counts an append that failed because producer state is at its limit.
-    pub(super) fn count_refused_producer(&self, error: &AppendError) {
+    pub(super) fn count_rejected_producer(&self, error: &AppendError) {
         if let AppendError::Sequence(SequenceError::TooManyProducers { .. }) = error {
             self.stats.count(Counter::ProducersRefused);
         }
     }
 
     /// Records that a batch was rejected.
-    pub(super) fn note_refused(&self, stamp: impl Fn() -> Option<ProducerStamp>, code: ErrorCode) {
+    pub(super) fn record_rejected(
+        &self,
+        stamp: impl Fn() -> Option<ProducerStamp>,
+        code: ErrorCode,
+    ) {
         if let Some(stamp) = stamp() {
-            self.context.refused_sequences.note(self.id, stamp, code);
+            self.context.rejected_sequences.note(self.id, stamp, code);
         }
     }
 }

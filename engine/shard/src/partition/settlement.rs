@@ -22,7 +22,7 @@ impl Partition {
         let high_watermark = self.high_watermark();
         let (now, own_end) = (millrace_runtime::now(), self.log.ack_end());
         if high_watermark < own_end {
-            self.waiting.note_durable(own_end, now);
+            self.waiting.record_durable(own_end, now);
         }
         let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
             true => own_end,
@@ -33,7 +33,7 @@ impl Partition {
                 self.stored(frame, acks, now);
             }
         }
-        self.note_problem();
+        self.record_problem();
         if self.log.is_latched() {
             self.memory.release_all();
             for acks in [Acks::All, Acks::Leader] {
@@ -41,13 +41,13 @@ impl Partition {
             }
         }
         let readable_end = self.log.readable_end().min(high_watermark);
-        self.stats.note_readable(readable_end, now);
+        self.stats.record_readable(readable_end, now);
         // With `write.caching`, frames are readable and acknowledged before they are written.
         self.memory.release(self.stored_end());
     }
 
     /// Reports to the shard when a log problem starts or ends.
-    pub(crate) fn note_problem(&self) {
+    pub(crate) fn record_problem(&self) {
         if !self.reports.has_problem() && !self.log.has_problem() {
             return;
         }
@@ -56,7 +56,7 @@ impl Partition {
             return;
         }
         let problem = self.log.problem();
-        if !self.reports.note_problem(problem.as_ref()) {
+        if !self.reports.record_problem(problem.as_ref()) {
             return;
         }
         let change = self.context.problems.note(
@@ -105,17 +105,17 @@ impl Partition {
         }
         let (ack, due) = (frame.ack, now);
         let outcome = Outcome { ack, due, trace };
-        frame.completion.settle(frame.place, outcome);
+        frame.completion.settle(frame.slot, outcome);
     }
 
     /// Fails the frames with this `acks` level that end above `end`. They are lost, or their
     /// outcome is unknown.
     pub(super) fn lose(&self, acks: Acks, end: Offset, code: ErrorCode) {
         for frame in self.waiting.take_above(acks, end) {
-            self.note_refused(|| frame.producer, code);
-            self.stats.refused(code);
-            let outcome = Outcome::refused(code, self.log.log_start());
-            frame.completion.settle(frame.place, outcome);
+            self.record_rejected(|| frame.producer, code);
+            self.stats.rejected(code);
+            let outcome = Outcome::rejected(code, self.log.log_start());
+            frame.completion.settle(frame.slot, outcome);
         }
     }
 

@@ -107,8 +107,8 @@ impl PartitionStats {
     }
 
     /// Counts a rejected batch.
-    pub(super) fn refused(&self, code: ErrorCode) {
-        self.metrics.refused(code);
+    pub(super) fn rejected(&self, code: ErrorCode) {
+        self.metrics.rejected(code);
     }
 
     pub(super) fn count(&self, counter: Counter) {
@@ -116,7 +116,7 @@ impl PartitionStats {
     }
 
     /// Records `now` as the time of the change if the readable end has changed.
-    pub(super) fn note_readable(&self, end: Offset, now: Instant) {
+    pub(super) fn record_readable(&self, end: Offset, now: Instant) {
         if end != self.readable.get().0 {
             self.readable.set((end, now));
         }

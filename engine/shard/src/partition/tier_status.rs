@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, Offset, TierState, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::{BatchInput, Partition};
 use crate::clock;
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// Where the records of a tiered partition are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct TierStatus {
     /// What delays the leader's uploads, other than the upload interval and the copy lag.
     pub cause: Option<BacklogCause>,
     /// Whether the backlog and a nearly full disk make the leader reject producers.
-    pub refuses_appends: bool,
+    pub rejects_appends: bool,
 }
 
 /// The reason why records are not uploaded.
@@ -67,7 +67,7 @@ impl BacklogCause {
 impl fmt::Display for BacklogCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Store(why) | Self::Stopped(why) | Self::Log(why) => why,
+            Self::Store(reason) | Self::Stopped(reason) | Self::Log(reason) => reason,
             Self::OpenTransaction => "an open transaction holds the last stable offset",
             Self::Quota => "uploads have reached remote.log.manager.copy.max.bytes.per.second",
             Self::CopyDisabled => "remote.log.copy.disable is true",
@@ -99,7 +99,7 @@ pub(crate) enum StoreRepair {
 #[derive(Default)]
 pub(crate) struct UploadProgress {
     /// Wakes the task without delay.
-    pub(crate) wake: Notice,
+    pub(crate) wake: Notify,
     /// Whether a retention round has asked the task to check the bucket's part.
     pub(crate) checks_retention: Cell<bool>,
     /// The backlog at the last request for early eviction.
@@ -120,7 +120,7 @@ pub(crate) struct UploadProgress {
 pub(super) struct UploadLink {
     progress: OnceCell<Rc<UploadProgress>>,
     comparison: Cell<Comparison>,
-    pub(super) refuses_appends: Cell<bool>,
+    pub(super) rejects_appends: Cell<bool>,
 }
 
 impl Drop for UploadLink {
@@ -133,11 +133,11 @@ impl Drop for UploadLink {
 
 impl Partition {
     /// Records a committed head, and schedules the maintenance that acts on it.
-    pub fn learn_tier(&self, head: TierState) {
+    pub fn record_tier(&self, head: TierState) {
         self.set_comparison(Comparison::Matches);
         self.log.set_tier(head);
         self.announce_tier();
-        self.note_deadline();
+        self.record_deadline();
         self.settle();
     }
 
@@ -146,7 +146,7 @@ impl Partition {
         if comparison == Comparison::Differs && self.log.settings().tiers() {
             // The hold makes the upload task repeat the comparison and report it.
             self.hold_evictions(true);
-            self.refuse_for_backlog(true);
+            self.reject_for_backlog(true);
         }
     }
 
@@ -172,7 +172,7 @@ impl Partition {
     pub(crate) fn hold_evictions(&self, is_held: bool) {
         if self.holds_evictions() != is_held {
             self.log.hold_evictions(is_held);
-            self.note_deadline();
+            self.record_deadline();
             self.announce_tier();
         }
     }
@@ -218,7 +218,7 @@ impl Partition {
             backlog_bytes: self.log.estimate_len(backlog),
             backlog_since: oldest.filter(|_| has_backlog).map(|(_, since)| since),
             cause,
-            refuses_appends: self.upload.refuses_appends.get()
+            rejects_appends: self.upload.rejects_appends.get()
                 && self.comparison() != Comparison::Differs,
         })
     }
@@ -254,12 +254,12 @@ impl Partition {
     }
 
     /// Sets whether producers are rejected, and returns the previous value.
-    pub(crate) fn refuse_for_backlog(&self, refuses: bool) -> bool {
-        self.upload.refuses_appends.replace(refuses)
+    pub(crate) fn reject_for_backlog(&self, rejects: bool) -> bool {
+        self.upload.rejects_appends.replace(rejects)
     }
 
     /// Schedules maintenance, which links a tiered partition to the upload task.
-    pub(super) fn note_tiering(&self) {
+    pub(super) fn record_tiering(&self) {
         if self.log.settings().remote_storage_activated {
             self.context.wake_for(self.id, clock::timestamp());
         }
@@ -267,14 +267,14 @@ impl Partition {
 
     /// Admits only markers, because their transactions may be what holds the backlog.
     #[cold]
-    pub(super) fn admit_with_backlog(&self, sent: BatchInput<'_>) -> Result<(), Refusal> {
-        let why = match self.comparison() {
+    pub(super) fn admit_with_backlog(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
+        let reason = match self.comparison() {
             Comparison::Differs => "the log does not match the records in remote storage",
             _ => "the disk is nearly full, and uploads to remote storage have fallen behind",
         };
         match sent {
             BatchInput::Marker(..) => Ok(()),
-            _ => Err(self.refusal(ErrorCode::KafkaStorageError, why)),
+            _ => Err(self.rejection(ErrorCode::KafkaStorageError, reason)),
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Unsettled {
     /// The producer stamp, if the producer is idempotent.
     pub(super) producer: Option<ProducerStamp>,
     pub(super) completion: Rc<dyn Settle>,
-    pub(super) place: LaneSlot,
+    pub(super) slot: LaneSlot,
     /// The stage timings up to the append.
     pub(super) trace: Trace,
     pub(super) appended: Instant,
@@ -65,7 +65,7 @@ impl Waiting {
     }
 
     /// Records `now` as the time at which the `acks=all` frames up to `end` became durable locally.
-    pub(super) fn note_durable(&self, end: Offset, now: Instant) {
+    pub(super) fn record_durable(&self, end: Offset, now: Instant) {
         let line = &self.for_all;
         let known = line.awaiting_others.get();
         let mut frames = line.frames.borrow_mut();

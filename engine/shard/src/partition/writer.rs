@@ -108,7 +108,7 @@ impl Partition {
         let settling = self.settle_on_change(&writes, own_write.as_ref());
         or(writing, settling).await;
         self.settle();
-        self.note_written(&writes, own_write.as_ref());
+        self.record_written(&writes, own_write.as_ref());
     }
 
     /// Makes the frames that were accepted before the call durable in the log's own files.
@@ -147,7 +147,7 @@ impl Partition {
         or(maintenance, settling).await
     }
 
-    fn note_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
+    fn record_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
         let is_written = writes.reached(self.log.written_end());
         if let Some(own_write) = own_write.filter(|_| is_written) {
             self.stats.count(Counter::LogWrites);
@@ -161,7 +161,7 @@ impl Partition {
             let changed = self.log.changed();
             self.settle();
             self.prepare_space();
-            self.note_written(writes, own_write);
+            self.record_written(writes, own_write);
             if !self.is_settled() {
                 writes.are_awaited(self.log.pending_bytes());
             }

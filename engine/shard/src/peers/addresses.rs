@@ -55,7 +55,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn new(voters: &[Voter]) -> Self {
-        let place = |voter: &Voter| BrokerAddress {
+        let address = |voter: &Voter| BrokerAddress {
             host: voter.host.clone(),
             port: voter.port,
             shards: None,
@@ -66,7 +66,7 @@ impl Addresses {
             learned: BTreeMap::new(),
             voters: voters
                 .iter()
-                .map(|voter| (voter.broker, place(voter)))
+                .map(|voter| (voter.broker, address(voter)))
                 .collect(),
         }
     }
@@ -74,10 +74,10 @@ impl Addresses {
     /// Updates the registered addresses from an image. Returns the brokers that are no longer in
     /// it.
     pub(super) fn learn(&mut self, image: &Cluster) -> Vec<BrokerId> {
-        let places = image
+        let addresses = image
             .brokers()
             .filter_map(|broker| Some((broker.id, place_of(broker)?)));
-        let before = std::mem::replace(&mut self.registered, places.collect());
+        let before = std::mem::replace(&mut self.registered, addresses.collect());
         let listeners = image
             .brokers()
             .filter_map(|broker| Some((broker.id, broker.endpoint(KAFKA_LISTENER)?)));
@@ -108,32 +108,33 @@ impl Addresses {
     pub(super) fn of(&self, broker: BrokerId, nth: u32) -> Option<&BrokerAddress> {
         // A voter that has moved but could not register again is at its configured address. That
         // entry has no shard count, so an identical registered address is preferred.
-        let mut places: Vec<&BrokerAddress> = Vec::new();
+        let mut addresses: Vec<&BrokerAddress> = Vec::new();
         for known in [&self.learned, &self.registered, &self.voters] {
-            let place = known.get(&broker);
-            let is_same = |place: &BrokerAddress, other: &BrokerAddress| {
-                (&place.host, place.port) == (&other.host, other.port)
+            let address = known.get(&broker);
+            let is_same = |address: &BrokerAddress, other: &BrokerAddress| {
+                (&address.host, address.port) == (&other.host, other.port)
             };
-            let is_new = |place: &&BrokerAddress| !places.iter().any(|other| is_same(place, other));
-            places.extend(place.filter(is_new));
+            let is_new =
+                |address: &&BrokerAddress| !addresses.iter().any(|other| is_same(address, other));
+            addresses.extend(address.filter(is_new));
         }
-        let turn = (nth as usize).checked_rem(places.len())?;
-        places.get(turn).copied()
+        let turn = (nth as usize).checked_rem(addresses.len())?;
+        addresses.get(turn).copied()
     }
 
     /// Merges addresses reported by another broker or found in this broker's log. The latest report
     /// for each broker wins, and brokers that are not mentioned keep their address.
-    pub(super) fn meet(&mut self, brokers: &[PeerAddress]) {
-        let place = |it: &PeerAddress| BrokerAddress {
+    pub(super) fn add_addresses(&mut self, brokers: &[PeerAddress]) {
+        let address = |it: &PeerAddress| BrokerAddress {
             host: it.host.clone(),
             port: it.port,
             shards: ShardCount::new(it.shards),
         };
-        self.remember(brokers.iter().map(|it| (it.broker, place(it))));
+        self.remember(brokers.iter().map(|it| (it.broker, address(it))));
     }
 
-    fn remember(&mut self, places: impl IntoIterator<Item = (BrokerId, BrokerAddress)>) {
-        self.learned.extend(places);
+    fn remember(&mut self, addresses: impl IntoIterator<Item = (BrokerId, BrokerAddress)>) {
+        self.learned.extend(addresses);
         while self.learned.len() > MAX_PEER_ADDRESSES {
             self.learned.pop_last();
         }
@@ -200,14 +201,14 @@ mod tests {
     #[test]
     fn voters_are_known_before_any_registration() {
         let addresses = Addresses::new(&voters());
-        let place = addresses.of(TWO, 0).unwrap();
-        assert_eq!((place.host.as_str(), place.port), ("voter", 9002));
+        let address = addresses.of(TWO, 0).unwrap();
+        assert_eq!((address.host.as_str(), address.port), ("voter", 9002));
         assert!(
-            place.first_id(ShardId(0)).is_some(),
+            address.first_id(ShardId(0)).is_some(),
             "the first shard is always there"
         );
         assert!(
-            place.first_id(ShardId(1)).is_none(),
+            address.first_id(ShardId(1)).is_none(),
             "how many there are is not known"
         );
         assert_eq!(addresses.of(BrokerId(3), 0), None);
@@ -217,14 +218,14 @@ mod tests {
     fn a_registered_address_overrides_the_configuration() {
         let mut addresses = Addresses::new(&voters());
         assert!(addresses.learn(&image("moved", 7)).is_empty());
-        let place = addresses.of(ONE, 0).unwrap();
-        assert_eq!((place.host.as_str(), place.port), ("moved", 7));
-        assert!(place.first_id(ShardId(1)).is_some());
-        assert!(place.first_id(ShardId(2)).is_none());
+        let address = addresses.of(ONE, 0).unwrap();
+        assert_eq!((address.host.as_str(), address.port), ("moved", 7));
+        assert!(address.first_id(ShardId(1)).is_some());
+        assert!(address.first_id(ShardId(2)).is_none());
         assert_eq!(addresses.kafka_port(ONE), Some(1));
         assert_eq!(addresses.kafka_port(TWO), None);
-        let place = addresses.of(ONE, 1).unwrap();
-        assert_eq!(place.port, 9001, "the other place in turn");
+        let address = addresses.of(ONE, 1).unwrap();
+        assert_eq!(address.port, 9001, "the other place in turn");
         addresses.learn(&image("voter", 9001));
         assert_eq!(
             addresses.of(ONE, 0),
@@ -242,13 +243,13 @@ mod tests {
             shards: 3,
         };
         let mut addresses = Addresses::new(&voters());
-        addresses.meet(&[address(5)]);
+        addresses.add_addresses(&[address(5)]);
         let ports = |addresses: &Addresses| {
-            [0, 1, 2].map(|nth| addresses.of(ONE, nth).map(|place| place.port))
+            [0, 1, 2].map(|nth| addresses.of(ONE, nth).map(|location| location.port))
         };
         assert_eq!(ports(&addresses), [Some(5), Some(9001), Some(5)]);
         assert!(addresses.of(ONE, 0).unwrap().first_id(ShardId(2)).is_some());
-        addresses.meet(&[address(6)]);
+        addresses.add_addresses(&[address(6)]);
         assert_eq!(ports(&addresses), [Some(6), Some(9001), Some(6)]);
         addresses.learn(&image("moved", 7));
         assert_eq!(ports(&addresses), [Some(7), Some(9001), Some(7)]);
@@ -261,6 +262,6 @@ mod tests {
         assert_eq!(addresses.learn(&Cluster::default()), [ONE]);
         assert!(addresses.learn(&Cluster::default()).is_empty());
         assert_eq!(addresses.registered(ONE), None);
-        assert_eq!(addresses.of(ONE, 0).map(|place| place.port), Some(1));
+        assert_eq!(addresses.of(ONE, 0).map(|address| address.port), Some(1));
     }
 }

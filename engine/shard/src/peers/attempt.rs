@@ -49,8 +49,8 @@ impl Peers {
         shard: ShardId,
         nth: u32,
     ) -> Result<(Connection, SocketAddr), PeerError> {
-        let place = self.0.addresses.borrow().of(broker, nth).cloned();
-        let place = place.ok_or(PeerError::Unknown(broker))?;
+        let location = self.0.addresses.borrow().of(broker, nth).cloned();
+        let location = location.ok_or(PeerError::Unknown(broker))?;
         // A reported address may be older than the registration, and have fewer shards.
         let registered = || {
             self.0
@@ -59,7 +59,7 @@ impl Peers {
                 .registered(broker)?
                 .first_id(shard)
         };
-        let first_id = place.first_id(shard).or_else(registered);
+        let first_id = location.first_id(shard).or_else(registered);
         let target = Target {
             name: PeerName {
                 broker,
@@ -69,8 +69,8 @@ impl Peers {
             shard,
             first_id: first_id.ok_or(PeerError::NoSuchShard { broker, shard })?,
         };
-        let resolved = self.0.resolver.resolve(&place.host, place.port).await;
-        let (target, host) = (&target, &place.host);
+        let resolved = self.0.resolver.resolve(&location.host, location.port).await;
+        let (target, host) = (&target, &location.host);
         let handshake = |(turn, address): (u32, SocketAddr)| {
             Box::pin(async move {
                 if turn > 0 {
@@ -96,7 +96,7 @@ impl Peers {
                     reason,
                 };
             }
-            let most_useful = errors.into_iter().max_by_key(PeerError::needs_a_person);
+            let most_useful = errors.into_iter().max_by_key(PeerError::needs_operator);
             most_useful.expect("a successful lookup returns an address")
         })
     }
@@ -107,7 +107,7 @@ impl Peers {
         address: SocketAddr,
     ) -> Result<Connection, PeerError> {
         #[cfg(feature = "simulated")]
-        if millrace_runtime::simulated::is_here() {
+        if millrace_runtime::simulated::is_in_simulation() {
             return self
                 .simulated_handshake(target.name, target.shard, address)
                 .await;
@@ -144,7 +144,7 @@ impl Peers {
     #[cfg(feature = "simulated")]
     async fn simulated_handshake(
         &self,
-        wanted: PeerName,
+        expected: PeerName,
         shard: ShardId,
         address: SocketAddr,
     ) -> Result<Connection, PeerError> {
@@ -153,13 +153,13 @@ impl Peers {
         let own = self.0.identity.name().to_string();
         let called = millrace_net::transport::call(address, shard, Some(&own), IDLE_TIMEOUT).await;
         let unreachable = |reason: String| PeerError::Unreachable {
-            broker: wanted.broker,
+            broker: expected.broker,
             address,
             reason,
         };
         let connection = called.map_err(|error| unreachable(error.to_string()))?;
         match millrace_net::proven_peer(&connection) {
-            Some(name) if name == wanted => Ok(connection),
+            Some(name) if name == expected => Ok(connection),
             other => Err(unreachable(format!("{other:?} answers"))),
         }
     }

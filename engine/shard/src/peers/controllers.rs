@@ -12,7 +12,7 @@ use futures_lite::future::or;
 use millrace_controller::PeerTransport;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::SendStream;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{FoundingClaim, PeerAddress};
 use millrace_runtime::sleep;
 use millrace_wire::{QuorumOpen, Request, Response, StreamKind, encode, reset_error};
@@ -33,7 +33,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_STREAM: Duration = Duration::from_secs(60);
 
 /// Backoff after a peer rejects the stream.
-const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(1);
 
 /// The transport from shard 0 to the controllers of the other brokers.
 pub struct ControllerPeers {
@@ -81,11 +81,11 @@ impl PeerTransport for ControllerPeers {
         self.claim.set(claim);
     }
 
-    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
+    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
         let late = async {
             sleep(CALL_TIMEOUT).await;
             let message = format!("broker {to} did not answer in time");
-            Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+            Err(Rejection::new(ErrorCode::RequestTimedOut, message))
         };
         or(self.send_request(to, request), late).await
     }
@@ -94,16 +94,16 @@ impl PeerTransport for ControllerPeers {
         self.liveness.is_gone(&self.peers, broker).await
     }
 
-    fn meet(&self, brokers: &[PeerAddress]) {
-        self.peers.meet(brokers);
+    fn add_addresses(&self, brokers: &[PeerAddress]) {
+        self.peers.add_addresses(brokers);
     }
 }
 
 impl ControllerPeers {
-    async fn send_request(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal> {
+    async fn send_request(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
         let request = Request::Peer(request.into());
         match self.peers.call(to, CONTROLLERS_SHARD, &request).await? {
-            Response::Peer(answer) => Ok(answer.into()),
+            Response::Peer(response) => Ok(response.into()),
             other => Err(unexpected_response(to, &format!("it answered {other:?}"))),
         }
     }
@@ -128,7 +128,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
         let Ok((mut send, _recv)) = connection.open_bi().await else {
             continue;
         };
-        match carry(peers, &mut send, claim, peer_queue).await {
+        match send_request(peers, &mut send, claim, peer_queue).await {
             StreamEnd::Idle => {
                 finish(connection, send).await;
                 return;
@@ -136,7 +136,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
             // The next iteration reconnects or gives up.
             StreamEnd::Lost => {}
             StreamEnd::Renamed => drop(send.finish()),
-            StreamEnd::Refused(code) => {
+            StreamEnd::Rejected(code) => {
                 match code {
                     // The peer is shutting down and sends this code to all brokers.
                     ErrorCode::NotLeaderOrFollower => {
@@ -146,7 +146,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
                         millrace_log::warn!(broker = %to, ?code, "a peer refused quorum messages");
                     }
                 }
-                sleep(PAUSE_AFTER_REFUSAL).await;
+                sleep(PAUSE_AFTER_REJECTION).await;
                 peer_queue.clear();
                 return;
             }
@@ -163,10 +163,10 @@ enum StreamEnd {
     /// This broker's founding claim has changed.
     Renamed,
     /// The peer rejected the stream.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
-async fn carry(
+async fn send_request(
     peers: &Peers,
     send: &mut SendStream,
     claim: &Cell<FoundingClaim>,
@@ -206,7 +206,7 @@ async fn carry(
         let stopped = send.stopped();
         let stopped = async {
             Some(match stopped.await {
-                Ok(Some(code)) => StreamEnd::Refused(reset_error(code.into_inner())),
+                Ok(Some(code)) => StreamEnd::Rejected(reset_error(code.into_inner())),
                 _ => StreamEnd::Lost,
             })
         };
@@ -218,7 +218,7 @@ async fn carry(
 
 fn ended(error: quinn::WriteError) -> StreamEnd {
     match error {
-        quinn::WriteError::Stopped(code) => StreamEnd::Refused(reset_error(code.into_inner())),
+        quinn::WriteError::Stopped(code) => StreamEnd::Rejected(reset_error(code.into_inner())),
         _ => StreamEnd::Lost,
     }
 }
@@ -228,7 +228,7 @@ async fn finish(_connection: PeerConnection, mut send: SendStream) {
     let _ = send.finish();
     let _ = or(
         async { drop(send.stopped().await) },
-        sleep(PAUSE_AFTER_REFUSAL),
+        sleep(PAUSE_AFTER_REJECTION),
     )
     .await;
 }

@@ -14,17 +14,17 @@ use millrace_runtime::sleep;
 use quinn::{ConnectionError, VarInt};
 
 use super::{PeerError, Peers};
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// Backoff after the first failed attempt. It doubles with each consecutive failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Maximum backoff. A returning broker is reached within this time, and retries to an absent one
 /// stay cheap.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// Maximum backoff after an error that an operator has to fix.
-const LONGEST_PAUSE_FOR_A_PERSON: Duration = Duration::from_secs(5);
+const MAX_PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(5);
 
 /// A connection that breaks within this time counts as a failed attempt: with TLS 1.3, the client
 /// learns that its certificate is rejected only after its handshake has completed.
@@ -55,9 +55,9 @@ pub(super) struct Link {
     shard: ShardId,
     state: RefCell<State>,
     /// Whether a task is connecting.
-    making: Cell<bool>,
+    is_connecting: Cell<bool>,
     /// Fires when that task has connected or given up.
-    made: Notice,
+    connect_finished: Notify,
     /// Number of completed attempts.
     attempts: Cell<u64>,
 }
@@ -84,8 +84,8 @@ struct ConnectGuard<'a>(&'a Link);
 
 impl Drop for ConnectGuard<'_> {
     fn drop(&mut self) {
-        self.0.making.set(false);
-        self.0.made.notify();
+        self.0.is_connecting.set(false);
+        self.0.connect_finished.notify();
     }
 }
 
@@ -95,8 +95,8 @@ impl Link {
             broker,
             shard,
             state: RefCell::default(),
-            making: Cell::new(false),
-            made: Notice::default(),
+            is_connecting: Cell::new(false),
+            connect_finished: Notify::default(),
             attempts: Cell::new(0),
         }
     }
@@ -110,11 +110,11 @@ impl Link {
             if let Some(live) = self.live() {
                 return Ok(live);
             }
-            if !self.making.get() {
-                return self.make(peers).await;
+            if !self.is_connecting.get() {
+                return self.establish(peers).await;
             }
             let attempts = self.attempts.get();
-            self.made.notified().await;
+            self.connect_finished.notified().await;
             // If no attempt has completed, the connecting task was cancelled and a waiter takes
             // over.
             let error = self.state.borrow().error.clone();
@@ -131,13 +131,13 @@ impl Link {
         if self.live().is_some() {
             return true;
         }
-        let made = self.made.notified();
-        if !self.making.get() {
+        let created = self.connect_finished.notified();
+        if !self.is_connecting.get() {
             let (link, owned) = (Rc::clone(self), peers.clone());
             peers.spawn(async move { drop(link.connection(&owned).await) });
         }
         if !wait.is_zero() {
-            or(made, sleep(wait)).await;
+            or(created, sleep(wait)).await;
         }
         self.live().is_some()
     }
@@ -168,8 +168,8 @@ impl Link {
     }
 
     #[boxed]
-    async fn make(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
-        self.making.set(true);
+    async fn establish(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
+        self.is_connecting.set(true);
         let _making = ConnectGuard(self);
         self.pause().await;
         let nth = self.state.borrow().failures;
@@ -237,10 +237,10 @@ impl Link {
     fn failed(&self, state: &mut State, error: PeerError) {
         // Log prominently only for the link to shard 0, and only the first of consecutive failures
         // or the first that needs an operator.
-        let was_urgent = state.error.as_ref().is_some_and(PeerError::needs_a_person);
-        let is_repeated = state.failures > 0 && (was_urgent || !error.needs_a_person());
+        let was_urgent = state.error.as_ref().is_some_and(PeerError::needs_operator);
+        let is_repeated = state.failures > 0 && (was_urgent || !error.needs_operator());
         let known = is_repeated || self.shard != ShardId(0);
-        match (known, error.needs_a_person()) {
+        match (known, error.needs_operator()) {
             (false, true) => millrace_log::warn!(%error, "a peer was not reached"),
             (false, false) => millrace_log::info!(%error, "a peer was not reached"),
             (true, _) => {
@@ -248,7 +248,7 @@ impl Link {
             }
         }
         state.failures = state.failures.saturating_add(1);
-        let pause = pause_after(state.failures, error.needs_a_person());
+        let pause = pause_after(state.failures, error.needs_operator());
         state.not_before = Some(millrace_runtime::now() + pause);
         state.error = Some(error);
     }
@@ -265,10 +265,10 @@ impl Live {
 
 /// Returns the backoff after `failures` consecutive failures. Jitter reduces it by up to half, so
 /// that brokers do not all reconnect at once.
-fn pause_after(failures: u32, needs_a_person: bool) -> Duration {
-    let longest = match needs_a_person {
-        true => LONGEST_PAUSE_FOR_A_PERSON,
-        false => LONGEST_PAUSE,
+fn pause_after(failures: u32, needs_operator: bool) -> Duration {
+    let longest = match needs_operator {
+        true => MAX_PAUSE_FOR_OPERATOR,
+        false => MAX_PAUSE,
     };
     let doublings = failures.saturating_sub(1).min(16);
     let pause = FIRST_PAUSE.saturating_mul(1 << doublings).min(longest);
@@ -317,6 +317,6 @@ mod tests {
                 "{failures}: {pause:?}"
             );
         }
-        assert!(pause_after(20, true) > LONGEST_PAUSE);
+        assert!(pause_after(20, true) > MAX_PAUSE);
     }
 }

@@ -226,8 +226,8 @@ impl Peers {
     }
 
     /// Adds broker addresses reported by a peer. They apply until an image contains the broker.
-    pub fn meet(&self, brokers: &[PeerAddress]) {
-        self.0.addresses.borrow_mut().meet(brokers);
+    pub fn add_addresses(&self, brokers: &[PeerAddress]) {
+        self.0.addresses.borrow_mut().add_addresses(brokers);
     }
 
     /// Returns this broker's ID.
@@ -266,8 +266,8 @@ impl Peers {
     /// for a lookup. Only this endpoint is conclusive for a probe, not a former or reported one.
     fn registered_addresses(&self, broker: BrokerId) -> Vec<SocketAddr> {
         let addresses = self.0.addresses.borrow();
-        let place = addresses.registered(broker);
-        place.map_or_else(Vec::new, |it| self.0.resolver.cached(&it.host, it.port))
+        let address = addresses.registered(broker);
+        address.map_or_else(Vec::new, |it| self.0.resolver.cached(&it.host, it.port))
     }
 
     /// Returns the addresses at which a broker's own host may accept Kafka connections. The
@@ -296,7 +296,7 @@ impl Peers {
 
 impl PeerError {
     /// Returns whether an operator has to fix something before a retry can succeed.
-    fn needs_a_person(&self) -> bool {
+    fn needs_operator(&self) -> bool {
         matches!(self, Self::Certificate { .. })
     }
 }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_replication::quorum;
 use millrace_wire::put_quorum_message;
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// Maximum number of queued messages: a follower's full pipeline plus some heartbeats and
 /// responses.
@@ -28,7 +28,7 @@ const _: () = assert!(quorum::MAX_MESSAGE_LEN <= millrace_wire::MAX_MESSAGE_LEN)
 pub(super) struct PeerQueue {
     waiting: RefCell<VecDeque<Bytes>>,
     bytes: Cell<usize>,
-    pub(super) more: Notice,
+    pub(super) more: Notify,
     /// Whether a task is draining the queue.
     pub(super) is_served: Cell<bool>,
 }

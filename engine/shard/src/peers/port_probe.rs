@@ -30,7 +30,7 @@ pub(super) async fn are_refused(addresses: &[SocketAddr]) -> bool {
 /// Returns whether the host reports the port as closed.
 async fn is_refused(address: SocketAddr) -> bool {
     #[cfg(feature = "simulated")]
-    if millrace_runtime::simulated::is_here() {
+    if millrace_runtime::simulated::is_in_simulation() {
         use millrace_runtime::simulated::network::{self, Transport};
         let is_refused =
             network::is_refused(address, Transport::Quic, CHECK_DELAYS.into_iter().sum());

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
 use millrace_net::transport::RecvStream;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_wire::{
     DecodeError, EncodeError, InterBrokerRequest, MessageReader, Request, Response, StreamKind,
     encode, reset_error,
@@ -29,7 +29,7 @@ impl Peers {
         to: BrokerId,
         shard: ShardId,
         request: &Request,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         self.exchange(to, shard, encode(StreamKind::Control, request))
             .await
     }
@@ -44,7 +44,7 @@ impl Peers {
         to: BrokerId,
         shard: ShardId,
         request: &InterBrokerRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         self.exchange(to, shard, encode(StreamKind::InterBroker, request))
             .await
     }
@@ -54,14 +54,14 @@ impl Peers {
         to: BrokerId,
         shard: ShardId,
         request: Result<Bytes, EncodeError>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         let connection = self.connection(to, shard).await;
         let connection = connection.map_err(|error| not_reached(&error))?;
-        let request =
-            request.map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
+        let request = request
+            .map_err(|error| Rejection::new(ErrorCode::InvalidRequest, error.to_string()))?;
         let lost = |reason: String| {
             let message = format!("the connection to broker {to} broke: {reason}");
-            Refusal::new(ErrorCode::RequestTimedOut, message)
+            Rejection::new(ErrorCode::RequestTimedOut, message)
         };
         let (mut send, mut recv) = connection
             .open_bi()
@@ -71,29 +71,30 @@ impl Peers {
         let _ = send.write_chunk(request).await;
         let _ = send.finish();
         match response(&mut recv).await {
-            Ok(Response::Error(error)) => {
-                Err(Refusal::new(ErrorCode::from_i16(error.code), error.message))
-            }
+            Ok(Response::Error(error)) => Err(Rejection::new(
+                ErrorCode::from_i16(error.code),
+                error.message,
+            )),
             Ok(response) => Ok(response),
             Err(ResponseError::Malformed(error)) => {
                 Err(unexpected_response(to, &error.to_string()))
             }
             Err(ResponseError::Stream(ReadError::Reset(code))) => {
                 let message = format!("broker {to} ended the request");
-                Err(Refusal::new(reset_error(code.into_inner()), message))
+                Err(Rejection::new(reset_error(code.into_inner()), message))
             }
             Err(ResponseError::Stream(error)) => Err(lost(error.to_string())),
         }
     }
 }
 
-fn not_reached(error: &PeerError) -> Refusal {
-    Refusal::new(ErrorCode::BrokerNotAvailable, error.to_string())
+fn not_reached(error: &PeerError) -> Rejection {
+    Rejection::new(ErrorCode::BrokerNotAvailable, error.to_string())
 }
 
-pub fn unexpected_response(broker: BrokerId, what: &str) -> Refusal {
+pub fn unexpected_response(broker: BrokerId, what: &str) -> Rejection {
     let message = format!("broker {broker} violated the protocol: {what}");
-    Refusal::new(ErrorCode::UnknownServerError, message)
+    Rejection::new(ErrorCode::UnknownServerError, message)
 }
 
 enum ResponseError {

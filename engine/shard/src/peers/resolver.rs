@@ -17,7 +17,7 @@ use futures_lite::future::or;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, detached, elapsed, now, sleep, spawn};
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// Maximum number of addresses used per name.
 const MAX_ADDRESSES: usize = 8;
@@ -59,7 +59,7 @@ pub(super) struct Resolved {
 struct Name {
     state: RefCell<State>,
     /// Fires when a lookup ends.
-    ended: Notice,
+    ended: Notify,
 }
 
 #[derive(Default)]
@@ -169,15 +169,15 @@ async fn look_up(name: Rc<Name>, host: String, lookup: Lookup) {
     let wanted = host.clone();
     let found = detached(move || lookup(&wanted)).await.and_then(|it| it);
     let mut state = name.state.borrow_mut();
-    let took = state.running_for();
-    if took > FIRST_WAIT && !state.is_slow {
+    let elapsed = state.running_for();
+    if elapsed > FIRST_WAIT && !state.is_slow {
         millrace_log::warn!(
             host,
-            ?took,
+            took = ?elapsed,
             "the lookup of a broker's host name is slow; check the name servers"
         );
     }
-    (state.is_running, state.is_slow) = (false, took > FIRST_WAIT);
+    (state.is_running, state.is_slow) = (false, elapsed > FIRST_WAIT);
     state.error = match found {
         Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
         Ok(mut addresses) => {
@@ -204,12 +204,12 @@ mod tests {
     type CommandResult = io::Result<Vec<SocketAddr>>;
 
     /// A name server that answers each lookup of `slow` only when the test sends the answer.
-    static ANSWERS: LazyLock<(flume::Sender<CommandResult>, flume::Receiver<CommandResult>)> =
+    static RESPONSES: LazyLock<(flume::Sender<CommandResult>, flume::Receiver<CommandResult>)> =
         LazyLock::new(flume::unbounded);
 
     fn scripted(host: &str) -> CommandResult {
         match host {
-            "slow" => ANSWERS.1.recv().unwrap(),
+            "slow" => RESPONSES.1.recv().unwrap(),
             _ => Ok(addresses(&["[fd00::1]:0", "10.0.0.1:0", "10.0.0.1:0"])),
         }
     }
@@ -219,10 +219,10 @@ mod tests {
     }
 
     /// Completes the running lookup of `slow`.
-    async fn answer(resolver: &Resolver, answer: CommandResult) {
+    async fn complete_lookup(resolver: &Resolver, response: CommandResult) {
         let name = Rc::clone(&resolver.names.borrow()["slow"]);
         let ended = name.ended.notified();
-        ANSWERS.0.send(answer).unwrap();
+        RESPONSES.0.send(response).unwrap();
         ended.await;
     }
 
@@ -256,16 +256,16 @@ mod tests {
             let both = addresses(&["10.0.0.1:7", "[fd00::1]:7"]);
             assert_eq!(resolver.cached("both", 7), both);
 
-            answer(&resolver, Ok(addresses(&["10.0.0.2:0"]))).await;
+            complete_lookup(&resolver, Ok(addresses(&["10.0.0.2:0"]))).await;
             let known = addresses(&["10.0.0.2:7"]);
             assert_eq!(resolver.resolve("slow", 7).await.addresses, known);
 
-            answer(&resolver, Err(io::Error::other("no such name"))).await;
+            complete_lookup(&resolver, Err(io::Error::other("no such name"))).await;
             let found = resolver.resolve("slow", 7).await;
             assert_eq!(found.addresses, known);
             assert_eq!(found.failure.as_deref(), Some("no such name"));
 
-            answer(&resolver, Ok(addresses(&["10.0.0.3:0"]))).await;
+            complete_lookup(&resolver, Ok(addresses(&["10.0.0.3:0"]))).await;
             let state = Rc::clone(&resolver.names.borrow()["slow"]);
             assert_eq!(
                 state.state.borrow().with_port(7),

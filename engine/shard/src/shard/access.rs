@@ -19,7 +19,7 @@ use millrace_security::rules::{Policy, Rules};
 use millrace_security::sasl::JaasUsers;
 
 use super::Shard;
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 
 /// A shard's cached login requirement and ACLs.
 pub struct Access {
@@ -31,7 +31,7 @@ pub struct Access {
     /// Rules that allow nothing.
     no_permissions: OnceCell<Arc<Rules>>,
     jaas_users: RefCell<Rc<JaasUsers>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 /// The ACL index, which all shards of a broker share.
@@ -56,7 +56,7 @@ impl Access {
             rules: RefCell::default(),
             no_permissions: OnceCell::new(),
             jaas_users: RefCell::default(),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 
@@ -230,7 +230,7 @@ impl Shard {
     }
 
     /// Applies changes of users, ACLs and the configuration.
-    pub(super) fn learn_access(&self) {
+    pub(super) fn apply_access_changes(&self) {
         self.access.learn(&self.metadata.cluster(), &self.config());
     }
 }

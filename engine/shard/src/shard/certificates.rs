@@ -19,7 +19,7 @@ pub struct LoadedCertificates {
     pub ends: Vec<(String, i64)>,
     /// The errors of files that failed to load. The previous certificates stay in use until the
     /// files are fixed.
-    pub refused: Vec<String>,
+    pub rejected: Vec<String>,
 }
 
 /// The certificates that a shard uses for new connections.
@@ -46,8 +46,8 @@ impl Certificates {
     }
 
     /// Returns the errors of files that failed to load.
-    pub fn refused(&self) -> Vec<String> {
-        self.0.borrow().refused.clone()
+    pub fn rejected(&self) -> Vec<String> {
+        self.0.borrow().rejected.clone()
     }
 
     /// Returns the metric label and expiry of each certificate and CA in use.

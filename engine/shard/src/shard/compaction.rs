@@ -25,7 +25,7 @@ use super::Shard;
 use super::partitions::Partitions;
 use crate::budget::MemoryBudget;
 use crate::metrics::Counter;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::{Directory, Partition};
 use crate::{clock, tasks};
 
@@ -35,13 +35,13 @@ pub(super) const LEFT_ALONE: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum size of the key table. A smaller one covers so little of a log per pass that compaction
 /// would never finish.
-const LEAST_MEMORY: usize = 1 << 20;
+const MIN_MEMORY: usize = 1 << 20;
 
 /// The open logs that are due for compaction.
 #[derive(Default)]
 pub(super) struct ToCompact {
     logs: RefCell<BTreeSet<LogId>>,
-    considered: Notice,
+    considered: Notify,
 }
 
 impl ToCompact {
@@ -74,7 +74,7 @@ impl ToCompact {
             }
             partition.log().compact_below(partition.high_watermark());
             let due = partition.log().compaction_due(now);
-            let is_more = urgent.as_ref().is_none_or(|(most, _)| due > *most);
+            let is_more = urgent.as_ref().is_none_or(|(max, _)| due > *max);
             if due.is_some() && is_more && !left_alone.contains_key(id) {
                 urgent = Some((due, partition));
             }
@@ -105,13 +105,18 @@ async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryB
                 to_compact.most_urgent(&shard.partitions, &directory, &left_alone)
         {
             let memory = key_memory(&shard);
-            let doing = Work::Compaction.on(partition.id());
+            let activity = Work::Compaction.on(partition.id());
             let release_turn = async {
                 shard.until_stalled(&directory).await;
                 drop(turn);
                 pending().await
             };
-            match named(doing, or(compact(&shard, &partition, memory), release_turn)).await {
+            match named(
+                activity,
+                or(compact(&shard, &partition, memory), release_turn),
+            )
+            .await
+            {
                 Pass::Done => {}
                 Pass::BrokenOff => break,
                 Pass::Failed => {
@@ -129,7 +134,7 @@ pub(super) fn key_memory(shard: &Shard) -> usize {
         .metadata
         .broker_setting("log.cleaner.dedupe.buffer.size");
     let memory = memory.unwrap_or(shard.config().log_cleaner_buffer.as_usize());
-    (memory / usize::from(shard.shards().get())).max(LEAST_MEMORY)
+    (memory / usize::from(shard.shards().get())).max(MIN_MEMORY)
 }
 
 /// The outcome of a compaction pass.
@@ -160,7 +165,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     };
     if done.found_damage {
         // The log has already reported the location.
-        partition.see_to_damage();
+        partition.repair_if_damaged();
         metrics.count(Counter::CompactionFailures);
         return Pass::Failed;
     }
@@ -188,7 +193,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
 async fn gently<T>(work: impl Future<Output = T>) -> T {
     let (mut work, mut time_slice) = (pin!(work), TimeSlice::default());
     poll_fn(|cx| {
-        ready!(time_slice.poll_go_on(cx));
+        ready!(time_slice.poll_proceed(cx));
         work.as_mut().poll(cx)
     })
     .await

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use millrace_config::data_dir::{DataDirError, admit_companions, admit_mirrors};
 use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LeaderEpoch, LogId, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, ClusterTopic, Command, MIRRORS, QUEUES};
 use millrace_runtime::blocking;
 
@@ -31,7 +31,7 @@ impl Shard {
     /// # Errors
     /// Those of [`Self::require_feature_level`], or `UNKNOWN_TOPIC_ID`.
     #[boxed]
-    pub async fn require_share_state(&self, topic: TopicId) -> Result<(), Refusal> {
+    pub async fn require_share_state(&self, topic: TopicId) -> Result<(), Rejection> {
         if self
             .metadata
             .companions(topic)
@@ -45,7 +45,7 @@ impl Shard {
     }
 
     /// Durably raises the layout version of the data directory, if `log` requires that.
-    pub(super) async fn prepare_layout(&self, log: LogId) -> Result<(), Refusal> {
+    pub(super) async fn prepare_layout(&self, log: LogId) -> Result<(), Rejection> {
         self.prepare_mirror_layout().await?;
         match log.companion_kind() {
             Some(_) => {
@@ -58,7 +58,7 @@ impl Shard {
 
     /// Durably raises the layout version of the data directory, if the cluster has had a mirror.
     #[boxed]
-    pub async fn prepare_mirror_layout(&self) -> Result<(), Refusal> {
+    pub async fn prepare_mirror_layout(&self) -> Result<(), Rejection> {
         if self.metadata.cluster().feature_level() < MIRRORS {
             return Ok(());
         }
@@ -70,14 +70,14 @@ impl Shard {
         &self,
         is_raised: &Cell<bool>,
         raise: fn(&Path) -> Result<(), DataDirError>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if is_raised.get() {
             return Ok(());
         }
         let directory = self.config().data_dir.clone();
         blocking(move || raise(&directory)).await.map_err(|error| {
             millrace_log::error!(%error, "cannot raise the layout version of the data directory");
-            Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+            Rejection::new(ErrorCode::KafkaStorageError, error.to_string())
         })?;
         is_raised.set(true);
         Ok(())

@@ -115,8 +115,10 @@ fn log(shard: &Shard, before: Condition, after: Condition) {
     }
     match after.outdated {
         outdated if outdated == before.outdated => {}
-        Some(why) => {
-            millrace_log::error!("{why}: clients are disconnected so that they use other brokers")
+        Some(reason) => {
+            millrace_log::error!(
+                "{reason}: clients are disconnected so that they use other brokers"
+            )
         }
         None => millrace_log::info!("the metadata is current again: clients are served"),
     }

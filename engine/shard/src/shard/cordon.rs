@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_config::config::Cordons;
 use millrace_macros::boxed;
 use millrace_model::ShardId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Command;
 use millrace_runtime::sleep;
 
@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Shard {
     /// Applies the current value. Shard 0 does this for the broker.
-    pub(super) fn learn_cordons(self: &Rc<Self>) {
+    pub(super) fn apply_cordons(self: &Rc<Self>) {
         if self.id() != ShardId(0) {
             return;
         }
@@ -48,7 +48,7 @@ impl Shard {
     /// # Errors
     /// The metadata cannot be changed.
     #[boxed]
-    pub async fn report_cordons(&self) -> Result<(), Refusal> {
+    pub async fn report_cordons(&self) -> Result<(), Rejection> {
         match self.cordon_report() {
             Some(command) => self.controller.propose(command).await.map(drop),
             None => Ok(()),

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use millrace_model::{LogId, Timestamp};
 
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 
 /// A queue with the next deadline of each log.
 #[derive(Default)]
 pub(super) struct Deadlines {
     checks: RefCell<Checks>,
-    nearer: Notice,
+    earlier_deadline: Notify,
 }
 
 #[derive(Default)]
@@ -31,11 +31,11 @@ struct ScheduledCheck {
 }
 
 impl Checks {
-    fn set(&mut self, log: LogId, look: ScheduledCheck) {
-        if let Some(before) = self.by_log.insert(log, look) {
+    fn set(&mut self, log: LogId, check: ScheduledCheck) {
+        if let Some(before) = self.by_log.insert(log, check) {
             self.by_time.remove(&(before.at, log));
         }
-        self.by_time.insert((look.at, log));
+        self.by_time.insert((check.at, log));
     }
 
     fn nearest(&self) -> Option<Timestamp> {
@@ -57,7 +57,7 @@ impl Deadlines {
         checks.set(log, ScheduledCheck { deadline, at });
         drop(checks);
         if is_nearer {
-            self.nearer.notify();
+            self.earlier_deadline.notify();
         }
     }
 
@@ -69,8 +69,8 @@ impl Deadlines {
     }
 
     /// Resolves when a new deadline precedes all others.
-    pub(super) fn nearer(&self) -> Notified<'_> {
-        self.nearer.notified()
+    pub(super) fn earlier_deadline(&self) -> Notified<'_> {
+        self.earlier_deadline.notified()
     }
 
     /// Returns when the next log is due.
@@ -78,7 +78,7 @@ impl Deadlines {
         self.checks.borrow().nearest()
     }
 
-    /// Takes the logs that are due at `now`. Each must be returned with [`Deadlines::looked_at`];
+    /// Takes the logs that are due at `now`. Each must be returned with [`Deadlines::record_next_deadline`];
     /// until then, its known deadline causes no wake-up.
     pub(super) fn take_due(&self, now: Timestamp) -> Vec<LogId> {
         let mut checks = self.checks.borrow_mut();
@@ -95,7 +95,12 @@ impl Deadlines {
 
     /// Records a log's next deadline, if any, after it was checked. It is not checked again before
     /// `not_before`.
-    pub(super) fn looked_at(&self, log: LogId, deadline: Option<Timestamp>, not_before: Timestamp) {
+    pub(super) fn record_next_deadline(
+        &self,
+        log: LogId,
+        deadline: Option<Timestamp>,
+        not_before: Timestamp,
+    ) {
         let mut checks = self.checks.borrow_mut();
         if let Some(deadline) = deadline {
             let at = deadline.max(not_before);
@@ -124,9 +129,9 @@ mod tests {
     fn only_an_earlier_deadline_causes_a_wakeup() {
         let deadlines = Deadlines::default();
         let is_woken = |noted: &dyn Fn()| {
-            let nearer = deadlines.nearer();
+            let earlier_deadline = deadlines.earlier_deadline();
             noted();
-            block_on(poll_once(nearer)).is_some()
+            block_on(poll_once(earlier_deadline)).is_some()
         };
         assert!(is_woken(&|| deadlines.note(log(1), Timestamp(50))));
         assert!(!is_woken(&|| deadlines.note(log(1), Timestamp(70))));
@@ -136,7 +141,7 @@ mod tests {
         assert_eq!(deadlines.take_due(Timestamp(39)), []);
         assert_eq!(deadlines.take_due(Timestamp(60)), [log(2), log(1)]);
         assert_eq!(deadlines.nearest(), None);
-        deadlines.looked_at(log(1), None, Timestamp(0));
+        deadlines.record_next_deadline(log(1), None, Timestamp(0));
         assert!(is_woken(&|| deadlines.note(log(1), Timestamp(70))));
     }
 
@@ -147,7 +152,7 @@ mod tests {
         assert_eq!(deadlines.take_due(Timestamp(50)), [log(1)]);
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.nearest(), None, "it is being looked at");
-        deadlines.looked_at(log(1), Some(Timestamp(50)), Timestamp(200));
+        deadlines.record_next_deadline(log(1), Some(Timestamp(50)), Timestamp(200));
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.nearest(), Some(Timestamp(200)));
         deadlines.note(log(1), Timestamp(49));

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use millrace_config::data_dir::DirectoryIndex;
 use millrace_model::{ErrorCode, LogId};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::TIERED_STORAGE;
 use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashSet;
@@ -27,7 +27,7 @@ use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
 /// Fewer partitions than this are always looked up individually.
-const LEAST_LISTED: usize = 64;
+const MIN_LISTED: usize = 64;
 
 /// Looking up one directory costs about as much as listing this many.
 const ENTRIES_PER_LOOKUP: usize = 100;
@@ -113,14 +113,14 @@ impl Shard {
         &self,
         directory: &Directory,
         log: LogId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some(at) = self.removed_at(log).filter(|_| self.metadata.is_held(log)) else {
             return Ok(());
         };
         let kept = directory.storage().keep_after(log, at.0).await;
         kept.map_err(|error| {
             let message = format!("the assignment of the log {log} cannot be stored: {error}");
-            Refusal::new(ErrorCode::KafkaStorageError, message)
+            Rejection::new(ErrorCode::KafkaStorageError, message)
         })
     }
 
@@ -134,9 +134,9 @@ impl Shard {
         tasks::background(async move {
             let directory = partition.directory();
             if !directory.storage().is_kept_after(log, at.0).await
-                && let Err(refusal) = shard.keep_after_removal(&directory, log).await
+                && let Err(rejection) = shard.keep_after_removal(&directory, log).await
             {
-                millrace_log::warn!("{refusal}");
+                millrace_log::warn!("{rejection}");
             }
         });
     }
@@ -170,7 +170,7 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
         if logs.is_empty() {
             return queue.has_task.set(false);
         }
-        if logs.len() >= LEAST_LISTED.max(queue.listed.get() / ENTRIES_PER_LOOKUP)
+        if logs.len() >= MIN_LISTED.max(queue.listed.get() / ENTRIES_PER_LOOKUP)
             && let Ok(found) = storage.directories().await
         {
             queue.listed.set(found.len());
@@ -181,7 +181,7 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
             if time_slice.awaiting(storage.may_have_log(log)).await {
                 remove_if_obsolete(&shard, &directory, log).await;
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
     }
 }

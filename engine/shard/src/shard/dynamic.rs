@@ -20,10 +20,10 @@ use millrace_groups::share::ShareSettings;
 use millrace_groups::streams::StreamsOverrides;
 use millrace_model::{BrokerId, ErrorCode, LogId, TopicSettings};
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, VoterSettings};
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 
 use super::Shard;
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 use crate::partition::replicas::{ReplicationRates, Throttle};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -32,14 +32,14 @@ const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// A shard's copy of the current configuration.
 pub(super) struct LiveConfig {
     now: RefCell<Rc<Config>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 impl LiveConfig {
     pub(super) fn new(config: Config) -> Self {
         Self {
             now: RefCell::new(Rc::new(config)),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 
@@ -63,11 +63,11 @@ impl Shard {
         self.config.now.replace(Rc::new(config));
         self.config.changed.notify();
         let config = self.config();
-        self.learn_access();
+        self.apply_access_changes();
         self.apply_settings(None);
         self.limit_connections();
-        self.learn_producer_expiration();
-        self.learn_cordons();
+        self.apply_producer_expiration();
+        self.apply_cordons();
         for service in self.services.iter() {
             service.configured(self);
         }
@@ -92,7 +92,7 @@ impl Shard {
     }
 
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
-    pub(super) fn learn_producer_expiration(&self) {
+    pub(super) fn apply_producer_expiration(&self) {
         let cluster = self.metadata.cluster();
         let dynamic = of_broker(&cluster, self.broker(), "producer.id.expiration.ms");
         let configured = self.config().producer_id_expiration.0.as_millis();
@@ -190,11 +190,11 @@ pub(super) fn defaults_of_topics(
 ///
 /// # Errors
 /// `TOPIC_DELETION_DISABLED` if it does not.
-pub fn check_deletion(config: &Config) -> Result<(), Refusal> {
+pub fn check_deletion(config: &Config) -> Result<(), Rejection> {
     match config.settings_of_kafka.get("delete.topic.enable") {
         Some(enabled) if enabled == "false" => {
             let message = "delete.topic.enable is false in the broker's configuration";
-            Err(Refusal::new(ErrorCode::TopicDeletionDisabled, message))
+            Err(Rejection::new(ErrorCode::TopicDeletionDisabled, message))
         }
         _ => Ok(()),
     }
@@ -258,8 +258,8 @@ fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
 /// Returns a log's settings with `segment.jitter.ms` applied, so that partitions roll their
 /// segments at different times.
 pub(super) fn with_jitter(settings: &TopicSettings, log: LogId) -> Option<TopicSettings> {
-    let most = settings.segment_jitter_ms.min(settings.segment_ms - 1);
-    if most == 0 {
+    let max = settings.segment_jitter_ms.min(settings.segment_ms - 1);
+    if max == 0 {
         return None;
     }
     let id = log.topic.0.into_iter().chain(log.partition.0.to_le_bytes());
@@ -268,7 +268,7 @@ pub(super) fn with_jitter(settings: &TopicSettings, log: LogId) -> Option<TopicS
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });
     Some(TopicSettings {
-        segment_ms: settings.segment_ms - hash % (most + 1),
+        segment_ms: settings.segment_ms - hash % (max + 1),
         ..settings.clone()
     })
 }

@@ -60,7 +60,7 @@ impl ClientEndpoints {
         metrics.reach(Counter::DatagramsForwarded, datagrams.forwarded_out.get());
         let ignored = datagrams.garbage.get() + datagrams.dropped_full.get();
         metrics.reach(Counter::DatagramsIgnored, ignored);
-        let refused = attempts.turned_away.get() + attempts.failed.get() + attempts.timed_out.get();
-        metrics.reach(Counter::ConnectionsRefused, refused);
+        let rejected = attempts.rejected.get() + attempts.failed.get() + attempts.timed_out.get();
+        metrics.reach(Counter::ConnectionsRefused, rejected);
     }
 }

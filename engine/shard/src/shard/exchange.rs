@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 
 use millrace_model::{ShardCount, ShardId};
 use millrace_net::TimeSlice;
-use millrace_runtime::{across, wake_together};
+use millrace_runtime::{across, wake_batch};
 
 use super::Shard;
 use super::mailbox::{Mailbox, Outbox, RETAINED_ITEMS};
@@ -97,7 +97,7 @@ impl Exchange {
         let next = || self.backlog.borrow_mut().pop_front();
         while let Some(work) = next() {
             work(shard);
-            if !self.backlog.borrow().is_empty() && time_slice.poll_go_on(cx).is_pending() {
+            if !self.backlog.borrow().is_empty() && time_slice.poll_proceed(cx).is_pending() {
                 return;
             }
         }
@@ -110,7 +110,7 @@ impl Exchange {
             shard.metrics().add(Counter::MeshMessages, messages);
             // The items of a service must arrive before the work that announces them.
             shard.send_outboxes();
-            wake_together(|| self.outbox.borrow_mut().send(&self.mailboxes.0));
+            wake_batch(|| self.outbox.borrow_mut().send(&self.mailboxes.0));
         }
     }
 

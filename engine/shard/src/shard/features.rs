@@ -1,7 +1,7 @@
 //! Raises the cluster's feature level when a feature is first used.
 
 use millrace_macros::boxed;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Command, FEATURE_LEVELS, MIRRORS};
 
 use super::Shard;
@@ -23,7 +23,7 @@ impl Shard {
     /// # Errors
     /// `FEATURE_UPDATE_FAILED` if a broker does not support the level, or the controller's error.
     #[boxed]
-    pub async fn require_feature_level(&self, level: u16) -> Result<(), Refusal> {
+    pub async fn require_feature_level(&self, level: u16) -> Result<(), Rejection> {
         let is_reached = || self.metadata.cluster().feature_level() >= level;
         if is_reached() {
             return Ok(());

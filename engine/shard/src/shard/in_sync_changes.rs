@@ -46,9 +46,17 @@ impl Shard {
         let in_sync: Vec<u32> = new.in_sync.iter().map(|id| id.0).collect();
         if !left.is_empty() {
             self.metrics.count(Counter::IsrShrinks);
-            let why: Vec<_> = left.iter().map(|id| why_left(cluster, new, *id)).collect();
-            let why = why.join(", ");
-            millrace_log::warn!(partition, ?in_sync, why, "the in-sync set has shrunk");
+            let reason: Vec<_> = left
+                .iter()
+                .map(|id| leave_reason(cluster, new, *id))
+                .collect();
+            let reason = reason.join(", ");
+            millrace_log::warn!(
+                partition,
+                ?in_sync,
+                why = reason,
+                "the in-sync set has shrunk"
+            );
         }
         if !joined.is_empty() {
             self.metrics.count(Counter::IsrExpands);
@@ -69,7 +77,7 @@ fn lacking(one: &Partition, other: &Partition) -> Vec<BrokerId> {
     members.filter(|id| !other.in_sync.contains(id)).collect()
 }
 
-fn why_left(cluster: &Cluster, partition: &Partition, broker: BrokerId) -> String {
+fn leave_reason(cluster: &Cluster, partition: &Partition, broker: BrokerId) -> String {
     match cluster.disk_fault(broker) {
         _ if !partition.replicas.contains(&broker) => {
             format!("broker {broker} is no longer a replica")

@@ -27,7 +27,7 @@ pub(super) async fn serve(shard: Rc<Shard>, inbox: flume::Receiver<Message>) {
                 let task = Rc::clone(&shard);
                 shard.spawn(async move {
                     if task.peers().is_some() {
-                        task.controller().prepare_to_stop().await;
+                        task.controller().prepare_shutdown().await;
                     }
                     reply.send(task.broker_epoch().ok());
                 });

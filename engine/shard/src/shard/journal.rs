@@ -21,12 +21,12 @@ use super::Shard;
 use super::opening::remove_files_in;
 use super::partitions::RETRY_AFTER;
 use crate::clock;
-use crate::join::Together;
+use crate::join::JoinAll;
 use crate::partition::{Directory, DirectoryParts, JournalGroup, Journaling};
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
 /// `shard.memory.bytes` divided by `PART_OF_MEMORY`.
-const MOST_HELD: usize = 24 << 20;
+const MAX_HELD: usize = 24 << 20;
 const PART_OF_MEMORY: usize = 4;
 
 /// Chunks per shard. Three of them fit all held data, which leaves room for headers and padding and
@@ -36,7 +36,7 @@ const CHUNKS_HELD: usize = 3;
 
 /// The block size, and the minimum blocks per chunk: twice the largest write of one shard.
 const BLOCK_LEN: usize = 4096;
-const LEAST_CHUNK_BLOCKS: usize = 128;
+const MIN_CHUNK_BLOCKS: usize = 128;
 
 /// A journal counts as full when less than this fraction of its file is free.
 const FREE_PART: f64 = 0.25;
@@ -45,17 +45,17 @@ const FREE_PART: f64 = 0.25;
 const GROUP: usize = 16;
 
 /// Logs are destaged in groups so that each pause is at least this long and worth a timer.
-const LEAST_PAUSE: Duration = Duration::from_millis(20);
+const MIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// Minimum interval between fill level computations, which iterate over all runs.
-const COUNT_AGAIN: Duration = Duration::from_millis(100);
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Retry delay after the journal could not be created.
-const MAKE_AGAIN: Duration = Duration::from_secs(60);
+const CREATE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// A file has chunks for each shard that shares it, up to this many. It is written in full when it
 /// is created, and read after a crash.
-const MOST_SHARES: u8 = 4;
+const MAX_SHARES: u8 = 4;
 
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -71,15 +71,15 @@ impl JournalError {
 }
 
 /// Returns the maximum held bytes for a shard with this much producer memory.
-fn most_held(memory: usize) -> usize {
-    MOST_HELD.min(memory / PART_OF_MEMORY)
+fn max_held(memory: usize) -> usize {
+    MAX_HELD.min(memory / PART_OF_MEMORY)
 }
 
 fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan {
-    let chunk_blocks = (most_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(LEAST_CHUNK_BLOCKS);
+    let chunk_blocks = (max_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(MIN_CHUNK_BLOCKS);
     JournalPlan {
         chunk_blocks: u32::try_from(chunk_blocks).expect("the value is bounded"),
-        chunks: CHUNKS * u32::from(group.members().min(MOST_SHARES)),
+        chunks: CHUNKS * u32::from(group.members().min(MAX_SHARES)),
         id: random(),
         epoch: epoch.0,
     }
@@ -162,7 +162,7 @@ pub async fn open(
 }
 
 /// Waits until a journal is first needed and creates it, retrying until that succeeds.
-pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
+pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
     let journaling = shard.journaling(&directory);
     loop {
         let wanted = journaling.wanted();
@@ -170,7 +170,7 @@ pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
             wanted.await;
             continue;
         }
-        match make_now(&shard, &directory).await {
+        match create_now(&shard, &directory).await {
             Ok(()) => {
                 millrace_log::info!(
                     "small batches of many partitions go through a journal from now on"
@@ -183,27 +183,27 @@ pub(super) async fn make(shard: Rc<Shard>, directory: Rc<Directory>) {
                     "cannot create a journal; logs continue to write directly"
                 );
                 journaling.end_file_wait();
-                sleep(MAKE_AGAIN).await;
+                sleep(CREATE_RETRY_DELAY).await;
                 journaling.not_opened();
             }
         }
     }
 }
 
-async fn make_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
+async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> {
     let path = shard.config().data_dir.clone();
     let admitted = blocking(move || admit_journals(&path)).await;
     admitted.map_err(|error| error.to_string())?;
     let (group, storage) = (directory.journal(), directory.storage());
     let owns = |log: LogId| log.shard(group.shards()) == shard.id();
     let plan = plan(group, shard.info.epoch(), shard.budget().limit());
-    let made = storage
+    let created = storage
         .share_journal(group.name(), &plan, &group.file, owns)
         .await;
-    made.map_err(|error| error.to_string())?;
+    created.map_err(|error| error.to_string())?;
     // A journal below the mount point of a missing disk would never be read.
     let mounted = shard.check_mounted(directory).await;
-    mounted.map_err(|refusal| refusal.message)
+    mounted.map_err(|rejection| rejection.message)
 }
 
 /// Destages the journal to the logs in turn, faster when it is nearly full. Never returns, and sets
@@ -220,16 +220,16 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
             continue;
         }
         let started_at = millrace_runtime::now();
-        counted.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= COUNT_AGAIN);
+        counted.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= RECOUNT_INTERVAL);
         let (_, filled) = *counted.get_or_insert_with(|| (started_at, shard.filled(&directory)));
         journaling.fill(filled >= 1.0);
         if journaling.has_queued_joins() && journaling.has_slack(filled) {
             // Producers wait for the joins, so they get the device first.
-            sleep(COUNT_AGAIN).await;
+            sleep(RECOUNT_INTERVAL).await;
             continue;
         }
         let pause = journaling.pause(filled);
-        let group = LEAST_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
+        let group = MIN_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
         let group = (group.ceil() as usize).clamp(1, GROUP);
         destage_next(&journaling, group, filled).await;
         let wait = pause * u32::try_from(group).expect("a group is small");
@@ -242,20 +242,20 @@ async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
     let next = std::iter::from_fn(|| journaling.next_held()).take(count);
     // A busy log makes large writes of its own, and another one would only add a block.
     let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.has_destaged_itself());
-    busy.iter().for_each(|partition| partition.note_held());
-    Together::new(next.iter().map(|partition| partition.destage())).await;
+    busy.iter().for_each(|partition| partition.record_held());
+    JoinAll::new(next.iter().map(|partition| partition.destage())).await;
 }
 
 /// Opens, one at a time, the logs that have journal entries from before the restart, so that the
 /// journal's space is freed even if no client uses them.
-pub(super) async fn bring_in_the_rest(shard: Rc<Shard>, directory: Rc<Directory>) {
+pub(super) async fn destage_remaining_logs(shard: Rc<Shard>, directory: Rc<Directory>) {
     // Until then, the broker does not know which logs it owns.
     shard.joined().wait().await;
     let mut left = directory.storage().journal_logs();
     while !left.is_empty() && directory.is_online() {
         let mut again = Vec::new();
         for log in left {
-            if !shard.bring_in(&directory, log).await {
+            if !shard.destage_log(&directory, log).await {
                 again.push(log);
             }
         }
@@ -275,7 +275,7 @@ impl Shard {
     }
 
     /// Destages a log's journal entries. Returns `false` if this should be retried.
-    async fn bring_in(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
+    async fn destage_log(self: &Rc<Self>, directory: &Directory, log: LogId) -> bool {
         if !self.metadata.is_held(log) {
             if !self.is_explained(directory, log).await
                 && directory.storage().may_have_log(log).await
@@ -340,8 +340,8 @@ impl Shard {
         let Some(stats) = directory.storage().journal_stats() else {
             return 0.0;
         };
-        let most = (most_held(self.budget().limit()) / self.journal_shares()).max(1);
-        let held = stats.held_bytes as f64 / most as f64;
+        let max = (max_held(self.budget().limit()) / self.journal_shares()).max(1);
+        let held = stats.held_bytes as f64 / max as f64;
         let taken = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
         held.max(taken / (1.0 - FREE_PART))
     }

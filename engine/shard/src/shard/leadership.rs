@@ -22,17 +22,17 @@ use millrace_runtime::sleep;
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::Shard;
-use crate::join::Together;
+use crate::join::JoinAll;
 use crate::partition::Partition;
 
 /// Timeout for one request to another broker.
-const ANSWER_WAIT: Duration = Duration::from_millis(500);
+const RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
 /// Delay between attempts. A failed broker stays in sync until its lease expires.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Maximum attempts. Together they take longer than fencing a failed broker.
-const QUESTIONS: u32 = 40;
+const MAX_ATTEMPTS: u32 = 40;
 
 /// The result of one round of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,18 +67,19 @@ impl Shard {
 }
 
 async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
-    for _ in 0..QUESTIONS {
+    for _ in 0..MAX_ATTEMPTS {
         let (Some(shard), Some(partition)) = (shard.upgrade(), partition.upgrade()) else {
             return false;
         };
-        let (Some(epoch), Some(rivals)) = (partition.leads_in(), partition.rivals()) else {
+        let (Some(epoch), Some(peer_candidates)) = (partition.leads_in(), partition.rivals())
+        else {
             return false;
         };
-        let rivals = replicas_to_query(&shard.metadata.cluster(), rivals);
-        if rivals.is_empty() {
+        let peer_candidates = replicas_to_query(&shard.metadata.cluster(), peer_candidates);
+        if peer_candidates.is_empty() {
             return true;
         }
-        match query_replicas(&shard, partition.id(), epoch, rivals).await {
+        match query_replicas(&shard, partition.id(), epoch, peer_candidates).await {
             LeadershipCheck::Leads => return partition.leads_in() == Some(epoch),
             LeadershipCheck::Replaced => return false,
             LeadershipCheck::Unknown => sleep(PAUSE).await,
@@ -89,35 +90,39 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
 
 /// Returns the replicas that must confirm. They are asked even before transactions are enabled,
 /// because a replaced leader may have missed that change too.
-fn replicas_to_query(cluster: &Cluster, mut rivals: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+fn replicas_to_query(
+    cluster: &Cluster,
+    mut peer_candidates: BTreeSet<BrokerId>,
+) -> BTreeSet<BrokerId> {
     if cluster.feature_level() < TRANSACTIONS {
         // Earlier releases do not support the request. Without transactions, a stale response is
         // also better than none while a replica is down.
-        let can_answer =
+        let can_response =
             |it: &Broker| it.features.contains(TRANSACTIONS) && it.state != BrokerState::Fenced;
-        rivals.retain(|rival| cluster.broker(*rival).is_some_and(can_answer));
+        peer_candidates
+            .retain(|peer_candidate| cluster.broker(*peer_candidate).is_some_and(can_response));
     }
-    rivals
+    peer_candidates
 }
 
 async fn query_replicas(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: LeaderEpoch,
-    rivals: BTreeSet<BrokerId>,
+    peer_candidates: BTreeSet<BrokerId>,
 ) -> LeadershipCheck {
     let (is_replaced, is_unknown) = (Cell::new(false), Cell::new(false));
-    let calls = rivals.into_iter().map(|rival| {
+    let calls = peer_candidates.into_iter().map(|peer_candidate| {
         let (is_replaced, is_unknown) = (&is_replaced, &is_unknown);
         async move {
-            match query_leader_epoch(shard, log, rival).await {
+            match query_leader_epoch(shard, log, peer_candidate).await {
                 Some(latest) if latest > epoch => is_replaced.set(true),
                 Some(_) => {}
                 None => is_unknown.set(true),
             }
         }
     });
-    Together::new(calls).await;
+    JoinAll::new(calls).await;
     match (is_replaced.get(), is_unknown.get()) {
         (true, _) => LeadershipCheck::Replaced,
         (false, true) => LeadershipCheck::Unknown,
@@ -144,7 +149,7 @@ async fn query_leader_epoch(
             .ok()
     };
     let late = async {
-        sleep(ANSWER_WAIT).await;
+        sleep(RESPONSE_WAIT).await;
         None
     };
     match or(pending, late).await? {

@@ -27,19 +27,19 @@ use super::info::ShardInfo;
 use super::maintenance::MaintenanceSchedule;
 use super::membership::Membership;
 use super::mesh::{MeshEndpoint, Message};
-use super::openings::Openings;
 use super::partitions::Partitions;
 use super::producer_ids::ProducerIds;
 use super::quotas::{Accounts, ShardQuotas};
 use super::recovery::Candidates;
 use super::recovery::scrubber::{self, Scrubber};
+use super::recovery_limiter::RecoveryLimiter;
 use super::services::Services;
 use super::shutdown::ShutdownState;
 use super::stores::Stores;
 use super::tiering::ownership::Ownership;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
-use crate::audit::{Audit, Trail};
-use crate::join::Together;
+use crate::audit::{Audit, AuditFile};
+use crate::join::JoinAll;
 use crate::metrics::ShardMetrics;
 use crate::pages::lent::Lender;
 use crate::partition::replicas::Throttle;
@@ -69,7 +69,7 @@ pub struct ShardParts {
     /// The quota accounts shared by all shards.
     pub accounts: Arc<Accounts>,
     /// The writer of the audit file.
-    pub trail: Arc<Trail>,
+    pub audit_file: Arc<AuditFile>,
     /// Publishes which task the shard is running.
     pub task_watch: Arc<TaskWatch>,
     /// The shard's part of each data directory. The journals that exist are already open.
@@ -124,7 +124,7 @@ impl Shard {
             ShardBudgets::new(&config),
             Spinner::new(config.shard_spin.0),
         );
-        let openings = Openings::new(
+        let openings = RecoveryLimiter::new(
             config.shard_memory_bytes.as_usize(),
             parts.directories.len(),
         );
@@ -171,7 +171,7 @@ impl Shard {
             exchange: parts.exchange,
             lender,
             budgets,
-            audit: Rc::new(Audit::new(metrics.clone(), parts.trail)),
+            audit: Rc::new(Audit::new(metrics.clone(), parts.audit_file)),
             metrics,
             spinner,
             services: parts.services,
@@ -195,10 +195,10 @@ impl Shard {
         for directory in shard.directories() {
             shard.guard_layout(directory);
         }
-        shard.learn_access();
+        shard.apply_access_changes();
         shard.learn_quotas();
-        shard.learn_producer_expiration();
-        shard.note_joined();
+        shard.apply_producer_expiration();
+        shard.record_joined();
         let serving = inbox::serve(Rc::clone(&shard), messages);
         shard.spawn(named(Work::Inbox, serving));
         shard.spawn(named(Work::Inbox, Exchange::serve(Rc::clone(&shard))));
@@ -227,8 +227,8 @@ impl Shard {
         }
         tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
         for directory in self.online_directories() {
-            tasks::background(journal::make(Rc::clone(self), Rc::clone(directory)));
-            tasks::background(journal::bring_in_the_rest(
+            tasks::background(journal::create(Rc::clone(self), Rc::clone(directory)));
+            tasks::background(journal::destage_remaining_logs(
                 Rc::clone(self),
                 Rc::clone(directory),
             ));
@@ -237,7 +237,7 @@ impl Shard {
             self.spawn(named(Work::WriteJournal, destaging));
         }
         tasks::background(scrubber::run(Rc::clone(self)));
-        self.learn_cordons();
+        self.apply_cordons();
         self.watch_directories();
         if self.task_watch.pauses().has_watchdog {
             tasks::foreground(super::pause_timer::run(Rc::clone(self)));
@@ -261,12 +261,12 @@ impl Shard {
         let notify = async |other: ShardId| {
             let pending =
                 self.round_trip(other, |reply| Message::Image(Arc::clone(&published), reply));
-            if let Err(refusal) = pending.await {
-                millrace_log::error!(shard = %other, %refusal, "cannot send a metadata change to a shard");
+            if let Err(rejection) = pending.await {
+                millrace_log::error!(shard = %other, refusal = %rejection, "cannot send a metadata change to a shard");
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id());
-        Together::new(others.map(&notify)).await;
+        JoinAll::new(others.map(&notify)).await;
     }
 
     /// Notifies all shards that a broker is suspected to be down, or no longer is.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use millrace_macros::boxed;
 use millrace_model::{Companion, ErrorCode, LogId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::{DirectoryLoad, LoadReport, ReplicaLoad};
 
 use super::Shard;
@@ -35,7 +35,7 @@ impl Shard {
     /// # Errors
     /// A shard has stopped, or the size of a log cannot be read.
     #[boxed]
-    pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Refusal> {
+    pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Rejection> {
         let cluster = self.metadata.cluster().clone();
         let (mut held, mut pace) = (
             vec![Vec::new(); usize::from(self.shards().get())],
@@ -93,7 +93,7 @@ impl Shard {
     }
 }
 
-async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Refusal> {
+async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Rejection> {
     let (known, mut closed) = (shard.closed_sizes.0.take(), BTreeMap::new());
     let (mut replicas, mut pace, mut refreshes) =
         (Vec::new(), shard.pace(), 0..REFRESHES_PER_REPORT);
@@ -142,8 +142,8 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Refusa
     })
 }
 
-fn unreadable(cause: impl std::fmt::Display) -> Refusal {
-    Refusal::new(
+fn unreadable(cause: impl std::fmt::Display) -> Rejection {
+    Rejection::new(
         ErrorCode::KafkaStorageError,
         format!("cannot measure a log: {cause}"),
     )

@@ -61,7 +61,7 @@ pub(super) struct MaintenanceSchedule {
 
 impl MaintenanceSchedule {
     /// Schedules a check of a log at `deadline`, unless an earlier one is scheduled.
-    pub(super) fn note_deadline(&self, log: LogId, deadline: Timestamp) {
+    pub(super) fn record_deadline(&self, log: LogId, deadline: Timestamp) {
         self.deadlines.note(log, deadline);
     }
 
@@ -80,8 +80,11 @@ impl MaintenanceSchedule {
 pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
     let mut next_round = millrace_runtime::now() + shard.config().log_retention_check.0;
     loop {
-        let nearer = or(shard.maintenance.deadlines.nearer(), shard.config.changed());
-        let nearer = or(nearer, shard.maintenance.rounds.requested());
+        let earlier_deadline = or(
+            shard.maintenance.deadlines.earlier_deadline(),
+            shard.config.changed(),
+        );
+        let earlier_deadline = or(earlier_deadline, shard.maintenance.rounds.requested());
         let requested = shard.maintenance.rounds.begin();
         let now = millrace_runtime::now();
         let interval = shard.config().log_retention_check.0;
@@ -99,21 +102,21 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         };
         let mut time_slice = TimeSlice::default();
         for partition in logs {
-            let doing = Work::Retention.on(partition.id());
+            let activity = Work::Retention.on(partition.id());
             let looking = named(
-                doing,
-                look_after_unless_stalled(&shard, &partition, is_round),
+                activity,
+                maintain_unless_stalled(&shard, &partition, is_round),
             );
             time_slice.awaiting(looking).await;
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
         shard.maintenance.rounds.end(requested);
         match wait(&shard, next_round) {
-            Some(wait) => or(sleep(wait), nearer).await,
+            Some(wait) => or(sleep(wait), earlier_deadline).await,
             None => {
                 // The deadline of a closed log would suppress the wake-up for the next open one.
                 shard.maintenance.deadlines.clear();
-                nearer.await;
+                earlier_deadline.await;
                 // The first log to be opened also gets a full interval.
                 next_round = next_round.max(millrace_runtime::now() + interval);
             }
@@ -127,7 +130,10 @@ fn take_due(shard: &Shard) -> Vec<Rc<Partition>> {
     let open = due.filter_map(|log| {
         let partition = shard.partitions.open(log);
         if partition.is_none() {
-            shard.maintenance.deadlines.looked_at(log, None, now);
+            shard
+                .maintenance
+                .deadlines
+                .record_next_deadline(log, None, now);
         }
         partition
     });
@@ -147,25 +153,25 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
     Some(until_nearest.min(until_round))
 }
 
-/// Like [`look_after`], but a stalled disk does not delay the logs on the others.
-async fn look_after_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
+/// Like [`maintain_if_due`], but a stalled disk does not delay the logs on the others.
+async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     if !shard.has_several_directories() {
-        return look_after(shard, partition, is_round).await;
+        return maintain_if_due(shard, partition, is_round).await;
     }
     let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
-    let work = Box::pin(async move { look_after(&owner, &owned, is_round).await });
+    let work = Box::pin(async move { maintain_if_due(&owner, &owned, is_round).await });
     if partition.directory().is_stalled.get()
         || shard.unless_stalled(partition, work).await.is_none()
     {
         let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
         let deadlines = &shard.maintenance.deadlines;
-        deadlines.looked_at(partition.id(), Some(retry), retry);
+        deadlines.record_next_deadline(partition.id(), Some(retry), retry);
     }
 }
 
 /// Maintains a log if its deadline has passed or this is a retention round, and records its next
 /// deadline.
-async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
+async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
     let space = || partition.directory().state().space();
     shard.start_uploads(partition);
@@ -196,15 +202,15 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
     if was_full || is_full {
         // Requeue it for destaging: it has left the journal's queue, and accepts no writes while
         // the journal holds too much of its data.
-        partition.note_held();
+        partition.record_held();
     }
-    partition.see_to_damage();
+    partition.repair_if_damaged();
     shard.start_verification(partition);
     shard.maintenance.to_compact.consider(partition);
     let now = clock::timestamp();
-    let look = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
-    let look = log.lacks_space().then_some(look);
-    let deadline = log.next_deadline().into_iter().chain(look).min();
+    let check = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
+    let check = log.lacks_space().then_some(check);
+    let deadline = log.next_deadline().into_iter().chain(check).min();
     let not_before = match deadline {
         Some(deadline) if deadline <= now => Timestamp(now.0.saturating_add(OVERDUE_PAUSE_MS)),
         _ => now,
@@ -212,7 +218,7 @@ async fn look_after(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool
     shard
         .maintenance
         .deadlines
-        .looked_at(partition.id(), deadline, not_before);
+        .record_next_deadline(partition.id(), deadline, not_before);
 }
 
 /// Applies retention to one log.
@@ -395,7 +401,7 @@ pub(super) async fn keep_minutes(shard: Rc<Shard>) {
     loop {
         latencies.fresh().await;
         sleep(MINUTE).await;
-        latencies.turn_minute(millrace_runtime::now()).await;
+        latencies.rotate_minute(millrace_runtime::now()).await;
         for service in shard.services.iter() {
             service.minute_over().await;
         }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use millrace_controller::Condition;
 use millrace_model::{BrokerEpoch, ErrorCode};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::presence::Presence;
 use crate::notice::{Awaited, Signal};
@@ -36,7 +36,7 @@ impl Membership {
 
     /// Records that the metadata lists the broker as active. It has joined if it is also
     /// registered.
-    pub(super) fn note_active(&self) {
+    pub(super) fn record_active(&self) {
         if self.is_registered() && self.joined.raised().is_none() {
             self.joined.raise(());
         }
@@ -70,13 +70,13 @@ impl Membership {
     }
 
     /// Fails if the broker has not joined its cluster yet, or its metadata is outdated.
-    pub(super) fn check_joined(&self) -> Result<(), Refusal> {
-        let why = match (self.joined.raised(), self.condition().outdated) {
+    pub(super) fn check_joined(&self) -> Result<(), Rejection> {
+        let reason = match (self.joined.raised(), self.condition().outdated) {
             (Some(()), None) => return Ok(()),
             (Some(()), Some(outdated)) => outdated.reason(),
             (None, _) => "this broker has not joined its cluster yet",
         };
-        let message = format!("{why}; try another broker or retry later");
-        Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+        let message = format!("{reason}; try another broker or retry later");
+        Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
     }
 }

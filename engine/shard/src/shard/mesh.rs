@@ -40,15 +40,15 @@ pub struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
     /// Sends the reply. It is not an error if the receiver is gone.
-    pub fn send(self, answer: T) {
-        let _ = self.0.send(answer);
+    pub fn send(self, response: T) {
+        let _ = self.0.send(response);
     }
 }
 
 /// Creates a one-shot reply channel.
 pub fn reply<T>() -> (Reply<T>, oneshot::Receiver<T>) {
-    let (reply, answer) = oneshot::channel();
-    (Reply(reply), answer)
+    let (reply, response) = oneshot::channel();
+    (Reply(reply), response)
 }
 
 /// Work for another shard. It runs immediately, in arrival order, and spawns a task for anything
@@ -133,9 +133,9 @@ impl Mesh {
         to: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, ShardEnded> {
-        let (reply, answer) = reply();
+        let (reply, response) = reply();
         self.send(to, message(reply)).await?;
-        across(answer).await.map_err(|_| ShardEnded(to))
+        across(response).await.map_err(|_| ShardEnded(to))
     }
 
     /// Separate from [`Self::round_trip`], so that it is compiled once rather than for each reply
@@ -153,7 +153,7 @@ pub fn round_trip_blocking<T>(
     inbox: &flume::Sender<Message>,
     message: impl FnOnce(Reply<T>) -> Message,
 ) -> Option<T> {
-    let (reply, answer) = reply();
+    let (reply, response) = reply();
     inbox.send(message(reply)).ok()?;
-    block_on(answer).ok()
+    block_on(response).ok()
 }

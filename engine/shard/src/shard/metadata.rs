@@ -17,12 +17,12 @@ use millrace_replication::cluster::{
     BrokerState, Changed, Cluster, ClusterTopic, ConfigOwner, FORMER_FOUNDINGS_SETTING,
     FOUNDING_SETTING, LONG_FRAMES, NamedKind, Partition,
 };
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 use millrace_runtime::sleep;
 
 use super::dynamic;
 use super::tiering::leader_recovery::check_recovered;
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
 const SUCCESSION: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ pub struct MetadataImage {
     /// The same defaults with dynamic broker settings applied.
     defaults: RefCell<Rc<TopicSettings>>,
     /// Notified when the image is replaced.
-    changed: Notice,
+    changed: Notify,
 }
 
 impl MetadataImage {
@@ -53,7 +53,7 @@ impl MetadataImage {
             settings: RefCell::default(),
             configured: RefCell::new(defaults),
             defaults: RefCell::new(Rc::new(of_all)),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 
@@ -129,7 +129,7 @@ impl MetadataImage {
     }
 
     /// Returns the settings of a partition's topic, if the partition exists.
-    pub fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         Ok(self.known_settings(topic, log.companion_kind()))
@@ -139,7 +139,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, or its topic is internal or read-only.
-    pub fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn settings_for_producers(&self, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
         // The partition rejects these batches, so that it keeps each producer's retries in order.
@@ -185,7 +185,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, or this broker is not its leader.
-    pub fn led(&self, log: LogId) -> Result<LeaderEpoch, Refusal> {
+    pub fn led(&self, log: LogId) -> Result<LeaderEpoch, Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         match partition.leader {
@@ -200,7 +200,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, this broker has no replica, or its replica is out of sync.
-    pub fn in_sync(&self, log: LogId) -> Result<(), Refusal> {
+    pub fn in_sync(&self, log: LogId) -> Result<(), Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         if partition.in_sync.contains(&self.broker) {
@@ -212,7 +212,7 @@ impl MetadataImage {
                 let (topic, partition) = (&topic.name, log.parent().partition);
                 let message =
                     format!("this broker's replica of {topic}-{partition} is not in sync");
-                Refusal::new(ErrorCode::NotLeaderOrFollower, message)
+                Rejection::new(ErrorCode::NotLeaderOrFollower, message)
             }
             false => not_leader(topic, log, partition.leader),
         })
@@ -249,12 +249,12 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The topic or the partition does not exist.
-    pub fn partition(&self, log: LogId) -> Result<Partition, Refusal> {
+    pub fn partition(&self, log: LogId) -> Result<Partition, Rejection> {
         find(&self.cluster.borrow(), log).map(|(_, partition)| partition.clone())
     }
 
     /// Rejects a client's change to a partition of an internal or read-only topic.
-    pub fn check_writable(&self, log: LogId) -> Result<(), Refusal> {
+    pub fn check_writable(&self, log: LogId) -> Result<(), Rejection> {
         let cluster = self.cluster.borrow();
         cluster.topic(log.topic).map_or(Ok(()), check_writable)
     }
@@ -273,10 +273,10 @@ pub fn partition_count(topic: &ClusterTopic) -> u32 {
     u32::try_from(topic.partitions.len()).expect("the metadata limits the number of partitions")
 }
 
-fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Refusal> {
+fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Rejection> {
     let Some(topic) = cluster.topic(log.topic) else {
         let message = format!("no topic has the id {}", log.topic);
-        return Err(Refusal::new(ErrorCode::UnknownTopicId, message));
+        return Err(Rejection::new(ErrorCode::UnknownTopicId, message));
     };
     let missing = || {
         let (name, count) = (&topic.name, topic.partitions.len());
@@ -284,13 +284,13 @@ fn find(cluster: &Cluster, log: LogId) -> Result<(&ClusterTopic, &Partition), Re
             "`{name}` has {count} partitions; partition {} does not exist",
             log.partition
         );
-        Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
+        Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
     };
     Ok((topic, topic.partition_of(log).ok_or_else(missing)?))
 }
 
-fn check_writable(topic: &ClusterTopic) -> Result<(), Refusal> {
-    topic.refuse_read_only()?;
+fn check_writable(topic: &ClusterTopic) -> Result<(), Rejection> {
+    topic.reject_read_only()?;
     if !is_internal_topic(&topic.name) {
         return Ok(());
     }
@@ -298,16 +298,16 @@ fn check_writable(topic: &ClusterTopic) -> Result<(), Refusal> {
         "`{}` is an internal topic and is read-only for clients",
         topic.name
     );
-    Err(Refusal::new(ErrorCode::InvalidTopicException, message))
+    Err(Rejection::new(ErrorCode::InvalidTopicException, message))
 }
 
-fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Refusal {
+fn not_leader(topic: &ClusterTopic, log: LogId, leader: Option<BrokerId>) -> Rejection {
     let (topic, partition) = (&topic.name, log.parent().partition);
     let message = match leader {
         Some(leader) => format!("broker {leader} leads {topic}-{partition}"),
         None => format!("{topic}-{partition} has no leader at present"),
     };
-    Refusal::new(ErrorCode::NotLeaderOrFollower, message)
+    Rejection::new(ErrorCode::NotLeaderOrFollower, message)
 }
 
 /// Returns whether the topic overrides this setting.
@@ -388,7 +388,7 @@ fn trimmed_by_broker(settings: TopicSettings) -> TopicSettings {
 /// Like [`trimmed_by_broker`], for a log that must accept the broker's own batches.
 fn written_by_broker(settings: TopicSettings) -> TopicSettings {
     TopicSettings {
-        max_message_bytes: settings.max_message_bytes.max(LONGEST_OWN_BATCH),
+        max_message_bytes: settings.max_message_bytes.max(MAX_OWN_BATCH),
         message_timestamp_after_max_ms: ANY_TIME,
         message_timestamp_before_max_ms: ANY_TIME,
         message_timestamp_type: TimestampType::CreateTime,
@@ -400,7 +400,7 @@ fn written_by_broker(settings: TopicSettings) -> TopicSettings {
 const SHARE_STATE_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The maximum size of the batches that the broker writes to internal topics.
-const LONGEST_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;
+const MAX_OWN_BATCH: u32 = SHORT_BATCH_LEN as u32;
 
 /// Disables the timestamp checks for internal topics.
 const ANY_TIME: u64 = i64::MAX as u64;
@@ -414,7 +414,7 @@ pub fn check_changes(
     shard: &super::Shard,
     topic: &str,
     changes: &[(String, Option<String>)],
-) -> Result<TopicSettings, Refusal> {
+) -> Result<TopicSettings, Rejection> {
     let cluster = shard.metadata.cluster();
     let present = cluster.topic_named(topic).into_iter();
     let present = present.flat_map(|topic| &topic.overrides);
@@ -426,12 +426,12 @@ pub fn check_changes(
         &resolve(&shard.metadata.defaults(), &stays),
         &set.collect::<Vec<_>>(),
     )
-    .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+    .map_err(|error| Rejection::new(ErrorCode::InvalidConfig, error.to_string()))?;
     let is_switched = |it: &ClusterTopic| it.has_companion(Companion::Waiting) != changed.delays();
     if cluster.topic_named(topic).is_some_and(is_switched) {
         let message =
             "delivery.delay.max.ms cannot change from or to 0; create a new topic instead";
-        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        return Err(Rejection::new(ErrorCode::InvalidConfig, message));
     }
     Ok(changed)
 }
@@ -540,8 +540,8 @@ mod tests {
     fn topic_settings_apply_only_to_existing_partitions() {
         let topics = topics(2);
         assert_eq!(topics.settings(log(1)).unwrap().retention_ms, Some(5));
-        let refusal = topics.settings(log(2)).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::UnknownTopicOrPartition);
+        let rejection = topics.settings(log(2)).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::UnknownTopicOrPartition);
         let unknown = LogId {
             topic: TopicId([8; 16]),
             partition: PartitionId(0),
@@ -580,9 +580,9 @@ mod tests {
     fn only_the_leader_leads() {
         let topics = topics(1);
         assert!(topics.led(log(0)).is_ok() && topics.is_held(log(0)));
-        let refusal = topics.led(elsewhere()).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::NotLeaderOrFollower);
-        assert_eq!(refusal.message, "broker 2 leads elsewhere-0");
+        let rejection = topics.led(elsewhere()).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::NotLeaderOrFollower);
+        assert_eq!(rejection.message, "broker 2 leads elsewhere-0");
         assert!(!topics.is_held(elsewhere()));
     }
 }

@@ -32,7 +32,6 @@ pub mod mesh;
 mod metadata;
 pub mod moves;
 mod opening;
-mod openings;
 pub mod pace;
 mod partitions;
 mod pause_timer;
@@ -41,6 +40,7 @@ pub mod presence;
 mod producer_ids;
 pub mod quotas;
 pub mod recovery;
+mod recovery_limiter;
 mod relay;
 mod remote_reads;
 mod replica_streams;
@@ -66,7 +66,7 @@ use millrace_controller::ControllerClient;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId, ShardCount, ShardId, TopicSettings};
 use millrace_net::Spinner;
 use millrace_net::task_watch::TaskWatch;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use crate::audit::Audit;
 use crate::budget::MemoryBudget;
@@ -90,11 +90,11 @@ use info::ShardInfo;
 use maintenance::MaintenanceSchedule;
 use membership::Membership;
 use mesh::{Mesh, Message, Reply};
-use openings::Openings;
 use partitions::Partitions;
 use presence::Presence;
 use producer_ids::ProducerIds;
 use quotas::ShardQuotas;
+use recovery_limiter::RecoveryLimiter;
 use services::Services;
 use shutdown::ShutdownState;
 use stores::Stores;
@@ -116,7 +116,7 @@ pub struct Shard {
     directories: Directories,
     partitions: Partitions,
     companions: CompanionLogs,
-    openings: Openings,
+    openings: RecoveryLimiter,
     /// The context shared by the shard's partitions, created on first use.
     replicas: OnceCell<Rc<ReplicaContext>>,
     /// The limit on follower catch-up.
@@ -215,10 +215,10 @@ impl Shard {
     ///
     /// # Errors
     /// `COORDINATOR_NOT_AVAILABLE` if the broker is not registered yet.
-    pub fn broker_epoch(&self) -> Result<BrokerEpoch, Refusal> {
+    pub fn broker_epoch(&self) -> Result<BrokerEpoch, Rejection> {
         self.membership.broker_epoch().ok_or_else(|| {
             let message = "the broker is not registered with the cluster yet; try again";
-            Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+            Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
         })
     }
 
@@ -286,7 +286,7 @@ impl Shard {
     ///
     /// # Errors
     /// The broker has not joined its cluster yet, or its metadata is outdated.
-    pub fn check_joined(&self) -> Result<(), Refusal> {
+    pub fn check_joined(&self) -> Result<(), Rejection> {
         self.membership.check_joined()
     }
 
@@ -305,7 +305,7 @@ impl Shard {
     }
 
     /// Returns the settings of a partition's topic.
-    pub fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Refusal> {
+    pub fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
         self.metadata.settings(log)
     }
 
@@ -314,12 +314,12 @@ impl Shard {
         &self,
         shard: ShardId,
         message: impl FnOnce(Reply<T>) -> Message,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, Rejection> {
         self.send_outboxes();
-        let answer = self.mesh.round_trip(shard, message).await;
-        answer.map_err(|ended| {
+        let response = self.mesh.round_trip(shard, message).await;
+        response.map_err(|ended| {
             let code = ErrorCode::NotLeaderOrFollower;
-            Refusal::new(code, format!("{ended}; try again later"))
+            Rejection::new(code, format!("{ended}; try again later"))
         })
     }
 
@@ -329,7 +329,7 @@ impl Shard {
         self: &Rc<Self>,
         shard: ShardId,
         work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
-    ) -> Result<T, Refusal>
+    ) -> Result<T, Rejection>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -351,7 +351,7 @@ impl Shard {
     pub async fn on_all<T, F>(
         self: &Rc<Self>,
         work: impl FnOnce(Rc<Shard>) -> F + Clone + Send + 'static,
-    ) -> Vec<Result<T, Refusal>>
+    ) -> Vec<Result<T, Rejection>>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,

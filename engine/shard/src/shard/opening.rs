@@ -7,7 +7,7 @@ use millrace_controller::Published;
 use millrace_macros::boxed;
 use millrace_model::{Companions, ErrorCode, LogId, PartitionId, ShardId, TopicId, TopicSettings};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind};
 use millrace_runtime::sleep;
 use millrace_storage::disk::DiskError;
@@ -34,7 +34,7 @@ impl Shard {
     ///
     /// # Errors
     /// The partition does not exist, another broker leads it, or its log cannot be opened.
-    pub async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Rejection> {
         self.metadata.led(id)?;
         self.replica(id).await
     }
@@ -43,7 +43,7 @@ impl Shard {
     ///
     /// # Errors
     /// This broker has no replica, it is out of sync, or its log cannot be opened.
-    pub async fn in_sync_replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn in_sync_replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Rejection> {
         self.metadata.in_sync(id)?;
         self.replica(id).await
     }
@@ -52,7 +52,7 @@ impl Shard {
     ///
     /// # Errors
     /// The partition does not exist, or its log cannot be opened.
-    pub async fn replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Refusal> {
+    pub async fn replica(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Rejection> {
         assert!(self.owns(id), "only the owner opens a log");
         if let Some(partition) = self.partitions.open(id) {
             return Ok(partition);
@@ -67,10 +67,10 @@ impl Shard {
             };
             match self.partitions.find(id) {
                 Lookup::Open(partition) => return Ok(partition),
-                Lookup::Failed(refusal) => return Err(refusal),
+                Lookup::Failed(rejection) => return Err(rejection),
                 Lookup::Opening => match hung() {
                     // The opening continues without the caller.
-                    Some(directory) => return Err(directory.refusal("does not respond")),
+                    Some(directory) => return Err(directory.rejection("does not respond")),
                     None => {
                         self.partitions
                             .opened_or_removed(id, || hung().is_some())
@@ -170,8 +170,8 @@ impl Shard {
         if begins {
             Candidates::register(self);
         }
-        self.learn_cordons();
-        self.note_joined();
+        self.apply_cordons();
+        self.record_joined();
         let (mut brokers_changed, mut deleted) = (false, Vec::new());
         for change in &published.changes {
             match change {
@@ -191,7 +191,7 @@ impl Shard {
                     NamedKind::Broker => {
                         self.apply_settings(None);
                         self.limit_connections();
-                        self.learn_producer_expiration();
+                        self.apply_producer_expiration();
                     }
                     NamedKind::Group | NamedKind::ClientMetrics => {}
                 },
@@ -210,7 +210,7 @@ impl Shard {
             self.remove_unless_restored(deleted);
         }
         if published.changes.iter().any(is_about_access) {
-            self.learn_access();
+            self.apply_access_changes();
         }
         if published.changes.iter().any(is_about_quotas) {
             self.learn_quotas();
@@ -258,12 +258,12 @@ impl Shard {
 
     /// Closes the partitions of deleted topics and removes their files.
     pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
-        logs.iter().for_each(|log| self.note_unassigned(*log));
+        logs.iter().for_each(|log| self.record_unassigned(*log));
         let gone = logs.iter().copied();
         for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
-            let doing = Work::RemoveLog.on(partition.id());
+            let activity = Work::RemoveLog.on(partition.id());
             let removing = remove(Rc::clone(self), partition);
-            tasks::background(named(doing, removing));
+            tasks::background(named(activity, removing));
         }
         // A log that is in use or being opened is removed later by that task.
         logs.retain(|log| !self.partitions.is_in_use(*log));
@@ -304,12 +304,12 @@ impl FindPartition for Rc<Shard> {
         self.open_partition(log)
     }
 
-    async fn find(&self, log: LogId) -> Result<Rc<Partition>, Refusal> {
+    async fn find(&self, log: LogId) -> Result<Rc<Partition>, Rejection> {
         match self.owns(log) {
             true => self.partition(log).await,
             false => {
                 let message = format!("{log} belongs to another shard");
-                Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+                Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
             }
         }
     }
@@ -324,7 +324,7 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
     shard.moves.placement_settled(id).await;
     let directory = match shard.place(id).await {
         Ok(directory) => directory,
-        Err(refusal) => return finish_opening(shard, id, Err(refusal)).await,
+        Err(rejection) => return finish_opening(shard, id, Err(rejection)).await,
     };
     let head = shard.head_for_opening(id).await;
     let turn = shard.openings.turn(directory.index()).await;
@@ -340,7 +340,7 @@ async fn recover(
     settings: Rc<TopicSettings>,
     head: Option<Box<millrace_tier::Head>>,
     turn: Permit,
-) -> Result<Rc<Partition>, Refusal> {
+) -> Result<Rc<Partition>, Rejection> {
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
     shard.check_mounted(&directory).await?;
@@ -362,7 +362,7 @@ async fn recover(
         .storage()
         .open_replica(id, of_log(settings, id), epoch, clock::timestamp(), copies)
         .await;
-    shard.note_opening(id, result.as_ref().err());
+    shard.record_opening(id, result.as_ref().err());
     match result {
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
@@ -396,18 +396,18 @@ async fn recover(
                 .await?;
             }
             shard.assign(&partition);
-            partition.note_problem();
-            partition.note_held();
+            partition.record_problem();
+            partition.record_held();
             Ok(partition)
         }
-        Err(error) => Err(refuse(
+        Err(error) => Err(reject(
             &partition_name(&shard.metadata.name(id.topic), id),
             &error,
         )),
     }
 }
 
-async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition>, Refusal>) {
+async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition>, Rejection>) {
     let has_failed = result.is_err();
     if !shard.partitions.opened(id, result) {
         // The partition was removed in the meantime, and opening may have recreated its log.
@@ -425,13 +425,13 @@ async fn finish_opening(shard: Rc<Shard>, id: LogId, result: Result<Rc<Partition
         shard.configure_partition(&partition, settings);
     }
     // Always set a deadline, to wake the maintenance task: it has no timer while no log is open.
-    shard.maintenance.note_deadline(id, clock::timestamp());
+    shard.maintenance.record_deadline(id, clock::timestamp());
 }
 
-fn refuse(name: &str, error: &OpenError) -> Refusal {
+fn reject(name: &str, error: &OpenError) -> Rejection {
     millrace_log::error!(partition = name, %error, "a log cannot be opened");
     let message = format!("the log of {name} cannot be opened: {error}");
-    Refusal::new(ErrorCode::KafkaStorageError, message)
+    Rejection::new(ErrorCode::KafkaStorageError, message)
 }
 
 fn notify(name: &str, report: &RecoveryReport) {

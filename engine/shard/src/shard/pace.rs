@@ -2,7 +2,7 @@
 //! blocking a shard.
 //!
 //! A loop over such items uses a [`Pace`], which yields after each *slice*. An indivisible step,
-//! such as sorting, encoding or freeing a large response, runs on another thread ([`beside`]).
+//! such as sorting, encoding or freeing a large response, runs on another thread ([`offload`]).
 //!
 //! **Invariant:** one paused task resumes per executor round, so any number of listings delay a
 //! producer no more than one does.
@@ -95,9 +95,9 @@ impl<'a> Pace<'a> {
         mut make: impl FnMut(T) -> U,
     ) -> Vec<U> {
         let items = items.into_iter();
-        let mut made = Vec::with_capacity(items.size_hint().0);
-        self.for_each(items, |item| made.push(make(item))).await;
-        made
+        let mut created = Vec::with_capacity(items.size_hint().0);
+        self.for_each(items, |item| created.push(make(item))).await;
+        created
     }
 
     /// Like [`Iterator::filter_map`], collected into a vector. Dropped items count towards the
@@ -107,9 +107,10 @@ impl<'a> Pace<'a> {
         items: impl IntoIterator<Item = T>,
         mut make: impl FnMut(T) -> Option<U>,
     ) -> Vec<U> {
-        let mut made = Vec::new();
-        self.for_each(items, |item| made.extend(make(item))).await;
-        made
+        let mut created = Vec::new();
+        self.for_each(items, |item| created.extend(make(item)))
+            .await;
+        created
     }
 
     fn ends_slice(&mut self, items: usize) -> bool {
@@ -124,7 +125,7 @@ impl<'a> Pace<'a> {
 }
 
 /// Runs `work` on another thread, or inline if `items`, its approximate item count, is small.
-pub async fn beside<T: Send + 'static>(
+pub async fn offload<T: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -152,7 +153,7 @@ pub async fn beside<T: Send + 'static>(
 /// small.
 pub fn discard(items: usize, value: impl Send + 'static) {
     if items >= BESIDE_ITEMS {
-        tasks::background(beside(items, move || drop(value)));
+        tasks::background(offload(items, move || drop(value)));
     }
 }
 
@@ -206,10 +207,10 @@ mod tests {
     fn only_large_work_leaves_the_shard() {
         run(|| async {
             let thread = || std::thread::current().id();
-            assert_eq!(beside(BESIDE_ITEMS - 1, thread).await, thread());
+            assert_eq!(offload(BESIDE_ITEMS - 1, thread).await, thread());
             let on_shard = thread();
             let started_at = Instant::now();
-            let elsewhere = beside(BESIDE_ITEMS, thread).await != on_shard;
+            let elsewhere = offload(BESIDE_ITEMS, thread).await != on_shard;
             assert!(elsewhere || started_at.elapsed() >= THREAD_WAIT);
         });
     }

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use millrace_model::{ErrorCode, LogId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::Partition;
 
 /// How long the error of a failed opening is cached before the next request retries. Opening may
@@ -23,13 +23,13 @@ pub(super) struct Partitions {
     /// Removed partitions that are still referenced by a user or an opening task.
     leaving: RefCell<HashSet<LogId>>,
     /// Notified when a slot leaves [`Slot::Opening`].
-    changed: Notice,
+    changed: Notify,
 }
 
 enum Slot {
     Opening,
     Open(Rc<Partition>),
-    Failed(Refusal, Instant),
+    Failed(Rejection, Instant),
 }
 
 /// The action that a caller of [`Partitions::find`] must take.
@@ -41,7 +41,7 @@ pub(super) enum Lookup {
     /// Wait for [`Partitions::opened_or_removed`], then retry.
     Opening,
     /// Return the error.
-    Failed(Refusal),
+    Failed(Rejection),
 }
 
 impl Partitions {
@@ -55,10 +55,10 @@ impl Partitions {
         match slots.get(&id) {
             Some(Slot::Open(partition)) => return Lookup::Open(Rc::clone(partition)),
             Some(Slot::Opening) => return Lookup::Opening,
-            Some(Slot::Failed(refusal, since))
+            Some(Slot::Failed(rejection, since))
                 if millrace_runtime::elapsed(*since) < RETRY_AFTER =>
             {
-                return Lookup::Failed(refusal.clone());
+                return Lookup::Failed(rejection.clone());
             }
             Some(Slot::Failed(..)) | None => {}
         }
@@ -68,13 +68,13 @@ impl Partitions {
 
     /// Records the result of an opening. Returns `false` if the partition was removed in the
     /// meantime.
-    pub(super) fn opened(&self, id: LogId, result: Result<Rc<Partition>, Refusal>) -> bool {
+    pub(super) fn opened(&self, id: LogId, result: Result<Rc<Partition>, Rejection>) -> bool {
         let mut slots = self.slots.borrow_mut();
         let wanted = slots.contains_key(&id);
         if wanted {
             let slot = match result {
                 Ok(partition) => Slot::Open(partition),
-                Err(refusal) => Slot::Failed(refusal, millrace_runtime::now()),
+                Err(rejection) => Slot::Failed(rejection, millrace_runtime::now()),
             };
             slots.insert(id, slot);
         }
@@ -130,10 +130,10 @@ impl Partitions {
     }
 
     /// Returns the partitions whose last opening failed, with the error and its time.
-    pub(super) fn all_failed(&self) -> Vec<(LogId, Refusal, Instant)> {
+    pub(super) fn all_failed(&self) -> Vec<(LogId, Rejection, Instant)> {
         let slots = self.slots.borrow();
         let failed = slots.iter().filter_map(|(id, slot)| match slot {
-            Slot::Failed(refusal, since) => Some((*id, refusal.clone(), *since)),
+            Slot::Failed(rejection, since) => Some((*id, rejection.clone(), *since)),
             _ => None,
         });
         failed.collect()
@@ -148,13 +148,13 @@ impl Partitions {
             )
     }
 
-    /// Removes the partitions in `gone`, ends their users with `why`, and returns those that were
+    /// Removes the partitions in `gone`, ends their users with `reason`, and returns those that were
     /// open. A task that is opening one learns of this from [`Partitions::opened`] and removes its
     /// files; it cannot be reopened before that.
     pub(super) fn remove(
         &self,
         gone: impl IntoIterator<Item = LogId>,
-        why: ErrorCode,
+        reason: ErrorCode,
     ) -> Vec<Rc<Partition>> {
         let mut ended = Vec::new();
         let mut leaving = self.leaving.borrow_mut();
@@ -168,7 +168,7 @@ impl Partitions {
         }
         drop(leaving);
         for partition in &ended {
-            partition.end(why);
+            partition.end(reason);
         }
         self.changed.notify();
         ended

@@ -18,7 +18,7 @@ use millrace_model::BrokerId;
 use millrace_replication::cluster::{BrokerState, Changed, Cluster};
 use millrace_runtime::sleep;
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// The minimum delay of every response. A client and this broker notice a failure at the same
 /// moment, and the client's request may be read first.
@@ -35,7 +35,7 @@ const FENCED_LISTING_TIME: Duration = Duration::from_secs(10);
 pub struct Presence {
     suspected_until: RefCell<BTreeMap<BrokerId, Instant>>,
     fenced_since: RefCell<BTreeMap<BrokerId, Instant>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 impl Presence {
@@ -91,7 +91,7 @@ impl Presence {
     }
 
     /// Returns whether a broker was fenced recently enough to still be listed.
-    pub fn has_just_gone(&self, broker: BrokerId) -> bool {
+    pub fn was_recently_fenced(&self, broker: BrokerId) -> bool {
         let since = self.fenced_since.borrow().get(&broker).copied();
         since.is_some_and(|since| millrace_runtime::elapsed(since) < FENCED_LISTING_TIME)
     }
@@ -177,7 +177,10 @@ mod tests {
             shards: 1,
             features: FEATURE_LEVELS,
         }));
-        assert!(!fixture.presence.has_just_gone(ONE), "it was never there");
+        assert!(
+            !fixture.presence.was_recently_fenced(ONE),
+            "it was never there"
+        );
         let epoch = fixture.cluster.broker(ONE).unwrap().epoch;
         let (unfence, fence) = (
             Command::Unfence { broker: ONE, epoch },
@@ -185,13 +188,13 @@ mod tests {
         );
         fixture.apply(&unfence);
         fixture.apply(&fence);
-        assert!(fixture.presence.has_just_gone(ONE));
+        assert!(fixture.presence.was_recently_fenced(ONE));
         fixture.apply(&unfence);
-        assert!(!fixture.presence.has_just_gone(ONE), "it is back");
+        assert!(!fixture.presence.was_recently_fenced(ONE), "it is back");
         fixture.apply(&fence);
         fixture.apply(&Command::Unregister { broker: ONE });
         assert!(
-            !fixture.presence.has_just_gone(ONE),
+            !fixture.presence.was_recently_fenced(ONE),
             "it is not expected back"
         );
     }

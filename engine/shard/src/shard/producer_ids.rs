@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use millrace_macros::boxed;
 use millrace_model::ProducerId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Command, CommandResult};
 
 use super::Shard;
@@ -34,7 +34,7 @@ impl ProducerIds {
 impl Shard {
     /// Allocates a producer id that has never been used.
     #[boxed]
-    pub async fn producer_id(&self) -> Result<ProducerId, Refusal> {
+    pub async fn producer_id(&self) -> Result<ProducerId, Rejection> {
         loop {
             // A block from before the restore of a cluster may repeat the IDs of that cluster.
             let lowest = self.metadata.cluster().lowest_producer_id();
@@ -49,7 +49,7 @@ impl Shard {
 
     /// Requests a block of unused producer ids. Returns the first id and the count.
     #[boxed]
-    pub async fn producer_id_block(&self) -> Result<(ProducerId, u32), Refusal> {
+    pub async fn producer_id_block(&self) -> Result<(ProducerId, u32), Rejection> {
         let command = Command::AllocateProducerIds {
             broker: self.broker(),
             epoch: self.broker_epoch()?,

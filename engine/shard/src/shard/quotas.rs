@@ -16,7 +16,7 @@ use millrace_replication::cluster::{Changed, Cluster};
 use millrace_security::quota::{Account, Allowance, Limit, Quota, Quotas, SharedBy};
 
 use super::Shard;
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 
 /// The number of accounts at which unused ones are first swept.
 const FIRST_SWEEP: usize = 1_000;
@@ -81,7 +81,7 @@ pub struct ShardQuotas {
     /// `None` if no quotas are configured.
     all: RefCell<Option<Rc<Quotas>>>,
     meters: RefCell<BTreeMap<Key, Weak<Meter>>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 impl Accounts {
@@ -184,7 +184,7 @@ impl ShardQuotas {
             accounts,
             all: RefCell::default(),
             meters: RefCell::default(),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 

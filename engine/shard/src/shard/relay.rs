@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 use millrace_wire::{Relayed, Request, Response, TransactionRequest, TransactionResponse};
@@ -24,7 +24,7 @@ use crate::planted::{Planted, is_planted};
 const CONNECT_WAIT: Duration = Duration::from_millis(250);
 
 /// How often a pending request checks the state of its target broker.
-const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Maximum brokers tried as the relay for one request.
 const RELAYS: usize = 2;
@@ -41,26 +41,29 @@ impl Shard {
         broker: BrokerId,
         shard: ShardId,
         request: TransactionRequest,
-    ) -> Result<TransactionResponse, Refusal> {
+    ) -> Result<TransactionResponse, Rejection> {
         or(
             self.call_on_any_route(broker, shard, request),
-            self.dropped_out(broker),
+            self.fail_when_unavailable(broker),
         )
         .await
     }
 
     /// Fails once the broker is fenced or its disk hangs. Such a broker may not know that its
     /// partitions have moved, and would keep the request waiting for a write that never commits.
-    async fn dropped_out(&self, broker: BrokerId) -> Result<TransactionResponse, Refusal> {
+    async fn fail_when_unavailable(
+        &self,
+        broker: BrokerId,
+    ) -> Result<TransactionResponse, Rejection> {
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
             let cluster = self.metadata.cluster();
             let state = cluster.broker(broker).map(|it| it.state);
             if state == Some(BrokerState::Fenced)
                 || cluster.disk_fault(broker) == Some(DiskFault::Hung)
             {
                 let message = format!("broker {broker} is fenced, or its disk hangs");
-                return Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+                return Err(Rejection::new(ErrorCode::RequestTimedOut, message));
             }
         }
     }
@@ -70,7 +73,7 @@ impl Shard {
         broker: BrokerId,
         shard: ShardId,
         request: TransactionRequest,
-    ) -> Result<TransactionResponse, Refusal> {
+    ) -> Result<TransactionResponse, Rejection> {
         let peers = self.other_brokers()?;
         if !is_reached(peers, broker, shard).await && !is_planted(Planted::NoRelay) {
             for (relay, relay_shard) in self.relays(broker) {
@@ -84,7 +87,7 @@ impl Shard {
                 }));
                 match peers.call(relay, relay_shard, &relayed).await {
                     // An earlier version does not relay.
-                    Err(refusal) if refusal.code == ErrorCode::InvalidRequest => {}
+                    Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {}
                     response => return about_transaction(relay, response?),
                 }
             }
@@ -98,7 +101,7 @@ impl Shard {
     /// # Errors
     /// The same as [`Peers::call`].
     #[boxed]
-    pub async fn relay(&self, relayed: Relayed) -> Result<Response, Refusal> {
+    pub async fn relay(&self, relayed: Relayed) -> Result<Response, Rejection> {
         let peers = self.reach(relayed.broker, relayed.shard).await?;
         let request = Request::Transaction(Box::new(relayed.request));
         peers.call(relayed.broker, relayed.shard, &request).await
@@ -124,11 +127,11 @@ impl Shard {
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` if that takes longer than a relay may hold a request.
     #[boxed]
-    pub async fn reach(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Refusal> {
+    pub async fn reach(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Rejection> {
         let peers = self.other_brokers()?;
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
             let message = format!("broker {} cannot reach broker {broker}", self.broker());
-            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
+            return Err(Rejection::new(ErrorCode::BrokerNotAvailable, message));
         }
         Ok(peers)
     }
@@ -137,8 +140,8 @@ impl Shard {
     ///
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` on a standalone broker.
-    pub fn other_brokers(&self) -> Result<&Peers, Refusal> {
-        let alone = || Refusal::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
+    pub fn other_brokers(&self) -> Result<&Peers, Rejection> {
+        let alone = || Rejection::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
         self.peers().ok_or_else(alone)
     }
 
@@ -163,7 +166,7 @@ async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
     peers.connects_within(broker, shard, wait).await
 }
 
-fn about_transaction(from: BrokerId, response: Response) -> Result<TransactionResponse, Refusal> {
+fn about_transaction(from: BrokerId, response: Response) -> Result<TransactionResponse, Rejection> {
     match response {
         Response::Transaction(response) => Ok(*response),
         other => Err(unexpected_response(from, &format!("it answered {other:?}"))),

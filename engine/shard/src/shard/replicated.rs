@@ -82,7 +82,7 @@ impl Shard {
                 let shard = shard.clone();
                 move |log, deadline| {
                     if let Some(shard) = shard.upgrade() {
-                        shard.maintenance.note_deadline(log, deadline);
+                        shard.maintenance.record_deadline(log, deadline);
                     }
                 }
             }),
@@ -133,10 +133,10 @@ impl Shard {
     }
 
     /// Raises `joined` once the broker is active in its cluster.
-    pub(super) fn note_joined(&self) {
+    pub(super) fn record_joined(&self) {
         let is_active = self.metadata.cluster().is_active(self.broker());
         if is_active {
-            self.membership.note_active();
+            self.membership.record_active();
         }
     }
 
@@ -171,17 +171,17 @@ impl Shard {
             self.assign(&partition);
             self.keep_open_log(partition);
         }
-        self.note_unassigned(log);
+        self.record_unassigned(log);
         match self.metadata.is_held(log) {
             true => self.open_if_replicated(log),
             // Most changes concern partitions that this broker never had.
-            false if self.partitions.is_in_use(log) => self.let_go(log),
+            false if self.partitions.is_in_use(log) => self.remove_unassigned(log),
             false => {}
         }
     }
 
     /// Removes a replica that is no longer assigned to this broker, including its files.
-    fn let_go(self: &Rc<Self>, log: LogId) {
+    fn remove_unassigned(self: &Rc<Self>, log: LogId) {
         let ended = self
             .partitions
             .remove([log], ErrorCode::NotLeaderOrFollower);

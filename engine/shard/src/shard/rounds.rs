@@ -10,7 +10,7 @@ use millrace_runtime::across;
 use super::Shard;
 use super::mesh::{Message, reply};
 use crate::clock;
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 
 /// The maximum total offset of the clock: a hundred years.
 const FARTHEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
@@ -20,8 +20,8 @@ const FARTHEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 pub(super) struct Rounds {
     requested: Cell<u64>,
     ended: Cell<u64>,
-    is_requested: Notice,
-    has_ended: Notice,
+    is_requested: Notify,
+    has_ended: Notify,
 }
 
 impl Rounds {
@@ -82,32 +82,32 @@ impl Switchboard {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let mut answers = Vec::with_capacity(all.len());
+        let mut responses = Vec::with_capacity(all.len());
         for inbox in &all {
-            let (to, answer) = reply();
+            let (to, response) = reply();
             let work = Message::Work(Box::new(move |shard: &Rc<Shard>| {
                 let task_shard = Rc::clone(shard);
                 shard.spawn(async move {
-                    task_shard.clock_turned().await;
+                    task_shard.clock_advanced().await;
                     to.send(());
                 });
             }));
             // Skip a shard that has ended.
             if across(inbox.send_async(work)).await.is_ok() {
-                answers.push(answer);
+                responses.push(response);
             }
         }
-        for answer in answers {
-            let _ = across(answer).await;
+        for response in responses {
+            let _ = across(response).await;
         }
         true
     }
 }
 
 impl Shard {
-    async fn clock_turned(&self) {
+    async fn clock_advanced(&self) {
         for service in self.services().iter() {
-            service.clock_turned();
+            service.clock_advanced();
         }
         self.maintenance.run_round().await;
     }

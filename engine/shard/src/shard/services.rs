@@ -59,7 +59,7 @@ pub trait Service: Any {
     }
 
     /// Called after the clock has been advanced, which may make deadlines due.
-    fn clock_turned(&self) {}
+    fn clock_advanced(&self) {}
 
     /// Returns whether a task waits for memory that slow clients may hold, outside the shard's
     /// budget.

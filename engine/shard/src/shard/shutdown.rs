@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_runtime::sleep;
 
-use crate::notice::{Awaited, Notice, Signal};
+use crate::notice::{Awaited, Notify, Signal};
 
 /// The shutdown phase of a shard, and the sessions that draining waits for.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct ShutdownState {
     /// Raised when all shards have drained: flush and stop.
     stopping: Signal<()>,
     sessions: Cell<usize>,
-    session_ended: Notice,
+    session_ended: Notify,
 }
 
 impl ShutdownState {

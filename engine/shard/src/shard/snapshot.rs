@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use millrace_macros::boxed;
 use millrace_model::{LogId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_storage::JournalStats;
 
@@ -165,7 +165,7 @@ impl Shard {
 
     /// Returns the partitions whose log failed to open, with the error and the time of the last
     /// attempt.
-    pub fn offline(&self) -> Vec<(LogId, Refusal, Timestamp)> {
+    pub fn offline(&self) -> Vec<(LogId, Rejection, Timestamp)> {
         let now = clock::timestamp();
         let failed = self.partitions.all_failed().into_iter();
         let when = |since: Instant| {
@@ -174,7 +174,7 @@ impl Shard {
             Timestamp(now.0.saturating_sub(age))
         };
         failed
-            .map(|(log, refusal, since)| (log, refusal, when(since)))
+            .map(|(log, rejection, since)| (log, rejection, when(since)))
             .collect()
     }
 

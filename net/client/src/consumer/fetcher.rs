@@ -133,7 +133,7 @@ impl Fetcher {
                     let mut at = opened.start;
                     let (source, damage) = (Source::Leader, &mut is_behind_damage);
                     let forwarding = self.forward(&link, &mut frames, &mut at, source, damage);
-                    let ended = race(forwarding, self.nearby_again()).await;
+                    let ended = race(forwarding, self.rack_replica_available()).await;
                     position = Some(at);
                     from = OffsetSpec::At(at);
                     match ended {
@@ -302,9 +302,9 @@ impl Fetcher {
             return error;
         };
         match self.client.reason(self.log).await {
-            Some(why) => ClientError::Broker {
+            Some(reason) => ClientError::Broker {
                 code,
-                message: format!("cannot continue reading {}: {why}", self.log),
+                message: format!("cannot continue reading {}: {reason}", self.log),
             },
             None => error,
         }

@@ -504,7 +504,7 @@ fn chosen(topic: &Topic, options: &ConsumerOptions) -> Result<Vec<PartitionId>, 
     chosen.dedup();
     match chosen.last() {
         Some(last) if last.0 < topic.partitions() => Ok(chosen),
-        Some(last) => Err(ClientError::refused(
+        Some(last) => Err(ClientError::rejected(
             crate::ErrorCode::UnknownTopicOrPartition,
             format!(
                 "{} has {} partitions, so partition {last} does not exist",

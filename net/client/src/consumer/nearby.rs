@@ -17,7 +17,7 @@ use crate::streams::open_consume_replica;
 
 /// Interval between checks for an in-sync replica in the rack while reading from the leader. A
 /// check is one small request, sent only if the rack has a broker.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Fetcher {
     /// Reads from a replica in the rack, if there is one, until its stream ends. Returns where to
@@ -70,12 +70,12 @@ impl Fetcher {
 
     /// Resolves when a replica in the rack becomes available. Never resolves if the consumer has no
     /// rack.
-    pub(super) async fn nearby_again(&self) {
+    pub(super) async fn rack_replica_available(&self) {
         let Some(rack) = &self.rack else {
             return pending().await;
         };
         loop {
-            self.client.shared().runtime.sleep(LOOK_INTERVAL).await;
+            self.client.shared().runtime.sleep(CHECK_INTERVAL).await;
             if self.client.replica_in(self.log, rack).await.is_some() {
                 return;
             }

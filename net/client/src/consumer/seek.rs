@@ -111,7 +111,7 @@ impl Consumer {
         let mut partitions = self.partitions.iter();
         let index = partitions.position(|one| one.log.partition == partition);
         index.ok_or_else(|| {
-            ClientError::refused(
+            ClientError::rejected(
                 ErrorCode::UnknownTopicOrPartition,
                 format!(
                     "this consumer does not read partition {partition} of {}",

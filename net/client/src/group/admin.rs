@@ -213,7 +213,7 @@ pub(crate) async fn call_coordinator(
     loop {
         match call_once(&once, group, request).await {
             Err(error) if retries.allow(&error) => {}
-            answered => return answered,
+            responded => return responded,
         }
         // Treat a failed lookup as an unchanged coordinator.
         let _ = once.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
@@ -250,7 +250,7 @@ async fn call_once(
         }
     }
     match race(control::request(&link, request), moved()).await {
-        Either::Left(answered) => answered,
+        Either::Left(responded) => responded,
         Either::Right(()) => Err(link.remote().disconnected(message)),
     }
 }

@@ -55,8 +55,8 @@ impl Committer {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
-            let again = error.is_retriable() || error.code() == ErrorCode::StaleMemberEpoch;
-            if retries == CommitRetries::Short || !again || attempt == ATTEMPTS {
+            let should_retry = error.is_retriable() || error.code() == ErrorCode::StaleMemberEpoch;
+            if retries == CommitRetries::Short || !should_retry || attempt == ATTEMPTS {
                 return Err(error);
             }
             attempt += 1;
@@ -76,7 +76,7 @@ impl Committer {
             let codes = commit_offsets_in(&self.client, writer, commit).await?;
             all_committed(&codes, offsets)
         };
-        let committed = patiently(&self.client, attempt).await;
+        let committed = retry_commit(&self.client, attempt).await;
         committed.inspect_err(|error| writer.fail(error.clone()))
     }
 
@@ -88,7 +88,7 @@ impl Committer {
     fn commit_of(&self, offsets: &[CommitOffset]) -> Result<GroupCommit, ClientError> {
         let epoch = *self.epoch.borrow();
         let Some(epoch) = epoch else {
-            return Err(ClientError::refused(
+            return Err(ClientError::rejected(
                 ErrorCode::UnknownMemberId,
                 "the member was fenced and has not joined again",
             ));
@@ -123,12 +123,12 @@ pub(crate) async fn commit_from_outside(
         let codes = commit_offsets_in(client, writer, commit).await?;
         all_committed(&codes, &offsets)
     };
-    let committed = patiently(client, attempt).await;
+    let committed = retry_commit(client, attempt).await;
     committed.inspect_err(|error| writer.fail(error.clone()))
 }
 
 /// Retries a transactional commit while its error is retriable.
-async fn patiently(
+async fn retry_commit(
     client: &Client,
     commit: impl AsyncFn() -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {

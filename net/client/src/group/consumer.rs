@@ -28,7 +28,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Maximum wait for the response to a leave request. If the request is lost, the member is removed
 /// when its session expires.
-const GOODBYE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member of a consumer group. Records are ordered within a partition; partitions are interleaved
 /// in arrival order.
@@ -295,7 +295,7 @@ impl GroupConsumer {
             }
         };
         let runtime = self.client.shared().runtime.clone();
-        runtime.timeout(GOODBYE, left).await;
+        runtime.timeout(LEAVE_TIMEOUT, left).await;
         committed
     }
 
@@ -305,7 +305,7 @@ impl GroupConsumer {
         loop {
             self.take_events()?;
             if !self.steps.is_empty() {
-                self.carry_out().await?;
+                self.execute().await?;
                 continue;
             }
             if let Some(record) = self.reader.next_of_current() {
@@ -394,7 +394,7 @@ impl GroupConsumer {
         }
     }
 
-    async fn carry_out(&mut self) -> Result<(), ClientError> {
+    async fn execute(&mut self) -> Result<(), ClientError> {
         self.requests.auto_commit = Resumable::default();
         match self.steps.front() {
             Some(Step::Start(partitions)) => {
@@ -458,7 +458,7 @@ impl GroupConsumer {
         }
         match missing {
             None => Ok(()),
-            Some(partition) => Err(ClientError::refused(
+            Some(partition) => Err(ClientError::rejected(
                 ErrorCode::OffsetOutOfRange,
                 format!(
                     "group {} has no committed offset for partition {} of {}",

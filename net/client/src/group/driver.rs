@@ -80,13 +80,13 @@ pub(super) struct Driver {
     pub(super) processing_timeout: Duration,
 }
 
-type Answer = Pin<Box<dyn Future<Output = Result<GroupAssignment, ClientError>> + Send>>;
+type CallResult = Pin<Box<dyn Future<Output = Result<GroupAssignment, ClientError>> + Send>>;
 
 impl Driver {
     /// Runs until the member has left or has failed permanently.
     pub(super) async fn run(mut self) {
         let mut effects = Vec::new();
-        let mut answer: Option<Answer> = None;
+        let mut response: Option<CallResult> = None;
         let mut gone = false;
         let mut seen = ActivitySample {
             calls: 0,
@@ -102,10 +102,10 @@ impl Driver {
                 let event = match effect {
                     Effect::Heartbeat(heartbeat) => {
                         assert!(
-                            answer.is_none(),
+                            response.is_none(),
                             "only one heartbeat is in flight at a time"
                         );
-                        answer = Some(Box::pin(send(self.client.clone(), heartbeat)));
+                        response = Some(Box::pin(send(self.client.clone(), heartbeat)));
                         continue;
                     }
                     Effect::Start(partitions) => Event::Start(partitions),
@@ -124,19 +124,19 @@ impl Driver {
                 };
                 let _ = self.events.send(event);
             }
-            input = self.next_input(&mut answer, &mut gone, &mut seen).await;
+            input = self.next_input(&mut response, &mut gone, &mut seen).await;
         }
     }
 
     async fn next_input(
         &self,
-        answer: &mut Option<Answer>,
+        response: &mut Option<CallResult>,
         gone: &mut bool,
         seen: &mut ActivitySample,
     ) -> Input {
-        let answered = async {
-            match answer.as_mut() {
-                Some(answer) => answer.await,
+        let responded = async {
+            match response.as_mut() {
+                Some(response) => response.await,
                 None => pending().await,
             }
         };
@@ -154,9 +154,9 @@ impl Driver {
                 None => pending().await,
             }
         };
-        match race(race(answered, command), time).await {
+        match race(race(responded, command), time).await {
             Either::Left(Either::Left(result)) => {
-                *answer = None;
+                *response = None;
                 Input::Answered(result)
             }
             Either::Left(Either::Right(Ok(command))) => match command {
@@ -182,8 +182,8 @@ impl Driver {
             *seen = ActivitySample { calls, since: now };
         }
         let due = self.membership.wake_at();
-        let look = (!away).then(|| seen.since + self.processing_timeout);
-        due.into_iter().chain(look).min()
+        let check = (!away).then(|| seen.since + self.processing_timeout);
+        due.into_iter().chain(check).min()
     }
 
     fn has_stalled(&self, seen: &ActivitySample) -> bool {

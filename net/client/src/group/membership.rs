@@ -105,7 +105,7 @@ pub(super) struct Membership {
     target: BTreeMap<LogId, Arc<str>>,
     /// The time of the next heartbeat, unless one is in flight.
     due: Option<Instant>,
-    under_way: Option<UnderWay>,
+    in_flight: Option<InProgress>,
     /// Whether there is a change that the coordinator is waiting for and no heartbeat has carried
     /// yet.
     has_changes: bool,
@@ -113,7 +113,7 @@ pub(super) struct Membership {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum UnderWay {
+enum InProgress {
     Stay,
     Goodbye,
 }
@@ -130,7 +130,7 @@ impl Membership {
             releasing: BTreeSet::new(),
             target: BTreeMap::new(),
             due: Some(now),
-            under_way: None,
+            in_flight: None,
             has_changes: false,
             failures: 0,
         }
@@ -140,7 +140,7 @@ impl Membership {
     pub(super) fn handle(&mut self, now: Instant, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Tick => {}
-            Input::Answered(answer) => self.answered(now, answer, effects),
+            Input::Answered(response) => self.handle_response(now, response, effects),
             Input::Released(partitions) => self.released(now, &partitions, effects),
             Input::Stalled => self.stalled(now, effects),
             Input::Resumed => self.resumed(now),
@@ -151,7 +151,7 @@ impl Membership {
 
     /// Returns the time of the next [`Input::Tick`].
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.due.filter(|_| self.under_way.is_none())
+        self.due.filter(|_| self.in_flight.is_none())
     }
 
     /// Returns the epoch for commits, or `None` if not a member.
@@ -159,14 +159,14 @@ impl Membership {
         (self.epoch > JOIN_EPOCH).then_some(self.epoch)
     }
 
-    fn answered(
+    fn handle_response(
         &mut self,
         now: Instant,
-        answer: Result<GroupAssignment, ClientError>,
+        response: Result<GroupAssignment, ClientError>,
         effects: &mut Vec<Effect>,
     ) {
-        let what = self.under_way.take();
-        if let (Phase::Leaving(then), Some(UnderWay::Goodbye)) = (self.phase, what) {
+        let what = self.in_flight.take();
+        if let (Phase::Leaving(then), Some(InProgress::Goodbye)) = (self.phase, what) {
             // Ignore errors: if the leave request was lost, the session expires.
             return self.gone(now, then, effects);
         }
@@ -174,9 +174,9 @@ impl Membership {
             self.due = Some(now);
             return;
         }
-        match answer {
+        match response {
             Ok(assignment) => self.assigned(now, assignment, effects),
-            Err(error) => self.refused(now, error, effects),
+            Err(error) => self.rejected(now, error, effects),
         }
     }
 
@@ -269,7 +269,7 @@ impl Membership {
         self.expedite(now);
     }
 
-    fn refused(&mut self, now: Instant, error: ClientError, effects: &mut Vec<Effect>) {
+    fn rejected(&mut self, now: Instant, error: ClientError, effects: &mut Vec<Effect>) {
         let fenced = [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId];
         if fenced.contains(&error.code()) {
             tracing::warn!(group = %self.template.group, %error, "fenced, joining again");
@@ -336,7 +336,7 @@ impl Membership {
             Phase::Away => self.gone(now, Then::Over, effects),
             Phase::Leaving(_) => self.phase = Phase::Leaving(Then::Over),
             // No join was sent, so no leave request is needed.
-            Phase::Joining if self.under_way.is_none() && self.failures == 0 => {
+            Phase::Joining if self.in_flight.is_none() && self.failures == 0 => {
                 self.gone(now, Then::Over, effects);
             }
             Phase::Joining | Phase::Member => {
@@ -360,23 +360,23 @@ impl Membership {
 
     /// Makes the next heartbeat due now, unless one is in flight or backing off.
     fn expedite(&mut self, now: Instant) {
-        if self.failures == 0 && self.under_way.is_none() {
+        if self.failures == 0 && self.in_flight.is_none() {
             self.due = self.due.map(|due| due.min(now));
         }
     }
 
     fn send_what_is_due(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        if self.under_way.is_some() || self.due.is_none_or(|due| due > now) {
+        if self.in_flight.is_some() || self.due.is_none_or(|due| due > now) {
             return;
         }
         let (what, epoch) = match (self.phase, &self.template.instance) {
             (Phase::Away | Phase::Over, _) => return,
-            (Phase::Joining, _) => (UnderWay::Stay, JOIN_EPOCH),
-            (Phase::Member, _) => (UnderWay::Stay, self.epoch),
-            (Phase::Leaving(_), None) => (UnderWay::Goodbye, LEAVE_EPOCH),
-            (Phase::Leaving(_), Some(_)) => (UnderWay::Goodbye, LEAVE_FOR_A_WHILE_EPOCH),
+            (Phase::Joining, _) => (InProgress::Stay, JOIN_EPOCH),
+            (Phase::Member, _) => (InProgress::Stay, self.epoch),
+            (Phase::Leaving(_), None) => (InProgress::Goodbye, LEAVE_EPOCH),
+            (Phase::Leaving(_), Some(_)) => (InProgress::Goodbye, LEAVE_FOR_A_WHILE_EPOCH),
         };
-        self.under_way = Some(what);
+        self.in_flight = Some(what);
         self.due = None;
         self.has_changes = false;
         let mut heartbeat = self.template.clone();

@@ -69,7 +69,7 @@ impl Fixture {
         }
     }
 
-    fn give(&mut self, input: Input) -> Vec<String> {
+    fn handle_input(&mut self, input: Input) -> Vec<String> {
         let mut effects = Vec::new();
         self.membership.handle(self.now, input, &mut effects);
         effects.iter().map(words).collect()
@@ -78,7 +78,7 @@ impl Fixture {
     /// Advances to the next deadline and returns its time and effects.
     fn wake(&mut self) -> (u128, Vec<String>) {
         self.now = self.membership.wake_at().expect("something is due");
-        let effects = self.give(Input::Tick);
+        let effects = self.handle_input(Input::Tick);
         (
             self.now.duration_since(self.started_at).as_millis(),
             effects,
@@ -88,9 +88,9 @@ impl Fixture {
     /// Returns a member that reads these partitions and has reported them to the coordinator.
     fn reading(options: &GroupOptions, partitions: &[u32]) -> Self {
         let mut fixture = Self::begin(options);
-        fixture.give(Input::Tick);
-        fixture.give(assignment(1, partitions));
-        fixture.give(as_before(1));
+        fixture.handle_input(Input::Tick);
+        fixture.handle_input(assignment(1, partitions));
+        fixture.handle_input(as_before(1));
         fixture
     }
 }
@@ -130,21 +130,21 @@ fn options() -> GroupOptions {
 #[test]
 fn a_member_joins_reports_its_partitions_and_heartbeats_at_the_interval() {
     let mut fixture = Fixture::begin(&options());
-    assert_eq!(fixture.give(Input::Tick), ["heartbeat 0 owns []"]);
+    assert_eq!(fixture.handle_input(Input::Tick), ["heartbeat 0 owns []"]);
     assert_eq!(fixture.membership.epoch(), None);
     assert_eq!(
-        fixture.give(assignment(1, &[0, 1])),
+        fixture.handle_input(assignment(1, &[0, 1])),
         ["start 0 1", "joined", "heartbeat 1 owns [0 1]"]
     );
     assert_eq!(fixture.membership.epoch(), Some(1));
-    assert!(fixture.give(as_before(1)).is_empty());
+    assert!(fixture.handle_input(as_before(1)).is_empty());
     let interval = u128::from(INTERVAL_MS);
     assert_eq!(
         fixture.wake(),
         (interval, vec!["heartbeat 1 owns [0 1]".into()])
     );
     // The same assignment again changes nothing.
-    assert!(fixture.give(assignment(1, &[0, 1])).is_empty());
+    assert!(fixture.handle_input(assignment(1, &[0, 1])).is_empty());
     assert_eq!(fixture.wake().0, 2 * interval);
 }
 
@@ -152,7 +152,7 @@ fn a_member_joins_reports_its_partitions_and_heartbeats_at_the_interval() {
 fn a_partition_counts_as_owned_until_it_is_released() {
     let mut fixture = Fixture::reading(&options(), &[0, 1, 2]);
     fixture.wake();
-    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1 2"]);
+    assert_eq!(fixture.handle_input(assignment(1, &[0])), ["release 1 2"]);
     let (_, effects) = fixture.wake();
     assert_eq!(
         effects,
@@ -160,9 +160,12 @@ fn a_partition_counts_as_owned_until_it_is_released() {
         "it is not released yet"
     );
     // The release is not repeated when the coordinator repeats the assignment.
-    assert!(fixture.give(assignment(1, &[0])).is_empty());
-    assert_eq!(fixture.give(released(&[1, 2])), ["heartbeat 1 owns [0]"]);
-    assert!(fixture.give(as_before(2)).is_empty());
+    assert!(fixture.handle_input(assignment(1, &[0])).is_empty());
+    assert_eq!(
+        fixture.handle_input(released(&[1, 2])),
+        ["heartbeat 1 owns [0]"]
+    );
+    assert!(fixture.handle_input(as_before(2)).is_empty());
     assert_eq!(fixture.membership.epoch(), Some(2));
 }
 
@@ -170,21 +173,24 @@ fn a_partition_counts_as_owned_until_it_is_released() {
 fn partitions_released_during_a_heartbeat_are_reported_by_the_next() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     fixture.wake();
-    fixture.give(assignment(1, &[0]));
+    fixture.handle_input(assignment(1, &[0]));
     fixture.wake();
-    assert!(fixture.give(released(&[1])).is_empty(), "one at a time");
-    assert_eq!(fixture.give(as_before(1)), ["heartbeat 1 owns [0]"]);
+    assert!(
+        fixture.handle_input(released(&[1])).is_empty(),
+        "one at a time"
+    );
+    assert_eq!(fixture.handle_input(as_before(1)), ["heartbeat 1 owns [0]"]);
 }
 
 #[test]
 fn a_partition_reassigned_during_revocation_starts_afterwards() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     fixture.wake();
-    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1"]);
+    assert_eq!(fixture.handle_input(assignment(1, &[0])), ["release 1"]);
     fixture.wake();
-    assert!(fixture.give(assignment(1, &[0, 1])).is_empty());
+    assert!(fixture.handle_input(assignment(1, &[0, 1])).is_empty());
     assert_eq!(
-        fixture.give(released(&[1])),
+        fixture.handle_input(released(&[1])),
         ["start 1", "heartbeat 1 owns [0 1]"]
     );
 }
@@ -195,13 +201,16 @@ fn a_fenced_member_rejoins_without_partitions() {
         let mut fixture = Fixture::reading(&options(), &[0, 1]);
         fixture.wake();
         assert_eq!(
-            fixture.give(error(code)),
+            fixture.handle_input(error(code)),
             ["lose 0 1", "heartbeat 0 owns []"]
         );
         assert_eq!(fixture.membership.epoch(), None);
-        assert!(fixture.give(released(&[0])).is_empty(), "it is not its own");
+        assert!(
+            fixture.handle_input(released(&[0])).is_empty(),
+            "it is not its own"
+        );
         assert_eq!(
-            fixture.give(assignment(5, &[1])),
+            fixture.handle_input(assignment(5, &[1])),
             ["start 1", "joined", "heartbeat 5 owns [1]"]
         );
     }
@@ -210,10 +219,14 @@ fn a_fenced_member_rejoins_without_partitions() {
 #[test]
 fn repeated_fencing_backs_off() {
     let mut fixture = Fixture::begin(&options());
-    fixture.give(Input::Tick);
-    assert!(fixture.give(error(ErrorCode::UnknownMemberId)).is_empty());
+    fixture.handle_input(Input::Tick);
+    assert!(
+        fixture
+            .handle_input(error(ErrorCode::UnknownMemberId))
+            .is_empty()
+    );
     assert_eq!(fixture.wake(), (100, vec!["heartbeat 0 owns []".into()]));
-    fixture.give(error(ErrorCode::UnknownMemberId));
+    fixture.handle_input(error(ErrorCode::UnknownMemberId));
     assert_eq!(fixture.wake().0, 300);
 }
 
@@ -224,7 +237,7 @@ fn retriable_errors_back_off_and_keep_the_partitions() {
     for wait in [100, 200, 400, 800, 1_000, 1_000] {
         assert!(
             fixture
-                .give(error(ErrorCode::CoordinatorNotAvailable))
+                .handle_input(error(ErrorCode::CoordinatorNotAvailable))
                 .is_empty()
         );
         let (at, effects) = fixture.wake();
@@ -235,10 +248,10 @@ fn retriable_errors_back_off_and_keep_the_partitions() {
         last = at;
     }
     // A release does not shorten the backoff, and one success resets it.
-    assert!(fixture.give(assignment(1, &[])) == ["release 0"]);
+    assert!(fixture.handle_input(assignment(1, &[])) == ["release 0"]);
     fixture.wake();
-    fixture.give(error(ErrorCode::CoordinatorNotAvailable));
-    assert!(fixture.give(released(&[0])).is_empty());
+    fixture.handle_input(error(ErrorCode::CoordinatorNotAvailable));
+    assert!(fixture.handle_input(released(&[0])).is_empty());
     assert_eq!(fixture.wake().1, ["heartbeat 1 owns []"]);
 }
 
@@ -251,41 +264,48 @@ fn a_member_recovers_from_a_lost_response() {
         broker: "127.0.0.1:1".parse().unwrap(),
         reason: "gone".into(),
     };
-    assert!(fixture.give(Input::Answered(Err(broken))).is_empty());
+    assert!(
+        fixture
+            .handle_input(Input::Answered(Err(broken)))
+            .is_empty()
+    );
     assert_eq!(fixture.wake().1, ["heartbeat 1 owns [0 1]"]);
-    assert_eq!(fixture.give(assignment(1, &[0])), ["release 1"]);
+    assert_eq!(fixture.handle_input(assignment(1, &[0])), ["release 1"]);
 }
 
 #[test]
 fn a_fatal_error_is_reported_and_ends_the_membership() {
     let mut fixture = Fixture::begin(&options());
-    fixture.give(Input::Tick);
+    fixture.handle_input(Input::Tick);
     assert_eq!(
-        fixture.give(error(ErrorCode::UnsupportedAssignor)),
+        fixture.handle_input(error(ErrorCode::UnsupportedAssignor)),
         ["failed UNSUPPORTED_ASSIGNOR"]
     );
     assert_eq!(fixture.membership.wake_at(), None);
-    assert!(fixture.give(Input::Leave).is_empty());
+    assert!(fixture.handle_input(Input::Leave).is_empty());
 }
 
 #[test]
 fn an_unresolved_topic_name_is_requested_again_soon() {
     let mut fixture = Fixture::begin(&options());
-    fixture.give(Input::Tick);
+    fixture.handle_input(Input::Tick);
     let nameless = AssignedPartitions {
         id: TopicId([7; 16]),
         topic: String::new(),
         partitions: vec![0],
     };
-    let answer = GroupAssignment {
+    let response = GroupAssignment {
         epoch: 1,
         heartbeat_interval_ms: INTERVAL_MS,
         partitions: Some(vec![nameless]),
     };
-    assert_eq!(fixture.give(Input::Answered(Ok(answer))), ["joined"]);
+    assert_eq!(
+        fixture.handle_input(Input::Answered(Ok(response))),
+        ["joined"]
+    );
     assert_eq!(fixture.wake(), (100, vec!["heartbeat 1 owns []".into()]));
     assert_eq!(
-        fixture.give(assignment(1, &[0])),
+        fixture.handle_input(assignment(1, &[0])),
         ["start 0", "heartbeat 1 owns [0]"]
     );
 }
@@ -293,48 +313,54 @@ fn an_unresolved_topic_name_is_requested_again_soon() {
 #[test]
 fn leaving_waits_for_the_response_in_flight() {
     let mut fixture = Fixture::reading(&options(), &[0]);
-    assert_eq!(fixture.give(Input::Leave), ["heartbeat -1 owns []"]);
-    assert_eq!(fixture.give(as_before(-1)), ["left"]);
+    assert_eq!(fixture.handle_input(Input::Leave), ["heartbeat -1 owns []"]);
+    assert_eq!(fixture.handle_input(as_before(-1)), ["left"]);
 
     let mut fixture = Fixture::reading(&options(), &[0]);
     fixture.wake();
-    assert!(fixture.give(Input::Leave).is_empty());
-    assert_eq!(fixture.give(assignment(2, &[0])), ["heartbeat -1 owns []"]);
+    assert!(fixture.handle_input(Input::Leave).is_empty());
+    assert_eq!(
+        fixture.handle_input(assignment(2, &[0])),
+        ["heartbeat -1 owns []"]
+    );
     // The same holds if no response arrives.
     assert_eq!(
-        fixture.give(error(ErrorCode::CoordinatorNotAvailable)),
+        fixture.handle_input(error(ErrorCode::CoordinatorNotAvailable)),
         ["left"]
     );
 
     let mut fixture = Fixture::reading(&options().instance("till-1"), &[0]);
-    assert_eq!(fixture.give(Input::Leave), ["heartbeat -2 owns []"]);
+    assert_eq!(fixture.handle_input(Input::Leave), ["heartbeat -2 owns []"]);
 }
 
 #[test]
 fn a_stalled_application_releases_its_partitions_and_can_rejoin() {
     let mut fixture = Fixture::reading(&options(), &[0, 1]);
     assert_eq!(
-        fixture.give(Input::Stalled),
+        fixture.handle_input(Input::Stalled),
         ["lose 0 1", "heartbeat -1 owns []"]
     );
-    assert!(fixture.give(as_before(-1)).is_empty());
+    assert!(fixture.handle_input(as_before(-1)).is_empty());
     assert_eq!(fixture.membership.wake_at(), None, "away");
     fixture.now += Duration::from_secs(60);
-    assert_eq!(fixture.give(Input::Resumed), ["heartbeat 0 owns []"]);
     assert_eq!(
-        fixture.give(assignment(9, &[0])),
+        fixture.handle_input(Input::Resumed),
+        ["heartbeat 0 owns []"]
+    );
+    assert_eq!(
+        fixture.handle_input(assignment(9, &[0])),
         ["start 0", "joined", "heartbeat 9 owns [0]"]
     );
 
     // The consumer resumes before the response to its leave arrives.
-    fixture.give(as_before(9));
-    fixture.give(Input::Stalled);
-    assert!(fixture.give(Input::Resumed).is_empty());
-    assert_eq!(fixture.give(as_before(-1)), ["heartbeat 0 owns []"]);
+    fixture.handle_input(as_before(9));
+    fixture.handle_input(Input::Stalled);
+    assert!(fixture.handle_input(Input::Resumed).is_empty());
+    assert_eq!(fixture.handle_input(as_before(-1)), ["heartbeat 0 owns []"]);
 
     // The consumer never resumes.
     let mut fixture = Fixture::reading(&options(), &[0]);
-    fixture.give(Input::Stalled);
-    fixture.give(as_before(-1));
-    assert_eq!(fixture.give(Input::Leave), ["left"]);
+    fixture.handle_input(Input::Stalled);
+    fixture.handle_input(as_before(-1));
+    assert_eq!(fixture.handle_input(Input::Leave), ["left"]);
 }

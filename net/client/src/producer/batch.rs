@@ -22,7 +22,7 @@ pub(super) struct Batch {
     pub(super) may_be_stored: bool,
     pub(super) deadline: Instant,
     /// The last retriable error from the broker, reported if the delivery times out.
-    pub(super) refusal: Option<ErrorCode>,
+    pub(super) rejection: Option<ErrorCode>,
     /// The number of times the broker reported the batch as corrupt.
     pub(super) times_damaged: u32,
     pub(super) completion: Completion,
@@ -43,7 +43,7 @@ impl Batch {
             stamp: None,
             may_be_stored: false,
             deadline,
-            refusal: None,
+            rejection: None,
             times_damaged: 0,
             completion: gathering.completion,
             _reservation: gathering.reservation,

@@ -29,7 +29,12 @@ struct CachedReason {
 
 impl StorageErrorReason {
     /// Reports a storage error, with the broker's explanation once it is available.
-    pub(super) fn look(&self, client: &Client, options: &QueueOptions, reports: &Reports) {
+    pub(super) fn report_storage_error(
+        &self,
+        client: &Client,
+        options: &QueueOptions,
+        reports: &Reports,
+    ) {
         let now = client.shared().runtime.now();
         let mut known = self.known();
         if known
@@ -41,21 +46,21 @@ impl StorageErrorReason {
             let (name, reports) = (options.name(), reports.clone());
             let runtime = client.shared().runtime.clone();
             runtime.spawn(async move { cause.query(&client, log, &name, &reports).await });
-        } else if let Some(why) = &known.why {
-            reports.report(refused(&options.name(), why));
+        } else if let Some(reason) = &known.why {
+            reports.report(rejected(&options.name(), reason));
         }
     }
 
     /// Returns the cached explanation, if any.
-    pub(super) fn known_by_now(&self) -> Option<Arc<str>> {
+    pub(super) fn cached_reason(&self) -> Option<Arc<str>> {
         self.known().why.clone()
     }
 
     async fn query(&self, client: &Client, log: LogId, name: &str, reports: &Reports) {
-        let why = client.reason(log).await;
-        let why: Arc<str> = why.map_or_else(|| UNKNOWN.into(), Arc::from);
-        self.known().why = Some(Arc::clone(&why));
-        reports.report(refused(name, &why));
+        let reason = client.reason(log).await;
+        let reason: Arc<str> = reason.map_or_else(|| UNKNOWN.into(), Arc::from);
+        self.known().why = Some(Arc::clone(&reason));
+        reports.report(rejected(name, &reason));
     }
 
     /// No code can panic while holding this lock.
@@ -64,9 +69,9 @@ impl StorageErrorReason {
     }
 }
 
-fn refused(name: &str, why: &str) -> ClientError {
+fn rejected(name: &str, reason: &str) -> ClientError {
     ClientError::Broker {
         code: ErrorCode::KafkaStorageError,
-        message: format!("the broker is currently rejecting records for {name}: {why}"),
+        message: format!("the broker is currently rejecting records for {name}: {reason}"),
     }
 }

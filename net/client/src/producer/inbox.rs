@@ -249,7 +249,7 @@ fn append(
     let too_large = |len: usize| {
         let message =
             format!("the batch has {len} bytes, but max.message.bytes is {max_message_bytes}");
-        ClientError::refused(ErrorCode::MessageTooLarge, message)
+        ClientError::rejected(ErrorCode::MessageTooLarge, message)
     };
     let headers = record.headers.iter().map(|header| Header {
         key: &header.key,
@@ -263,7 +263,7 @@ fn append(
             headers,
             timestamp,
         )
-        .map_err(|error| ClientError::refused(ErrorCode::MessageTooLarge, error.to_string()))?;
+        .map_err(|error| ClientError::rejected(ErrorCode::MessageTooLarge, error.to_string()))?;
     if fresh && builder.len() > max_message_bytes {
         let len = builder.len();
         builder.clear();

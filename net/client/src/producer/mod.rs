@@ -276,7 +276,7 @@ impl Producer {
                 "{name} has partitions 0 to {}, not {partition}",
                 partitions - 1
             );
-            return Err(ClientError::refused(
+            return Err(ClientError::rejected(
                 ErrorCode::UnknownTopicOrPartition,
                 message,
             ));
@@ -290,7 +290,7 @@ impl Producer {
                 "the record needs {bytes} bytes, but the producer's buffer has {}",
                 self.options.buffer_bytes
             );
-            ClientError::refused(ErrorCode::MessageTooLarge, message)
+            ClientError::rejected(ErrorCode::MessageTooLarge, message)
         };
         if bytes > self.options.buffer_bytes {
             return Err(too_large(()));

@@ -107,7 +107,7 @@ pub(super) struct Pump {
     /// The time of the broker's last response on the current stream.
     last_response_at: Instant,
     /// Consecutive rejected attempts to open a stream.
-    refusals: u32,
+    rejections: u32,
     /// Flushes that wait for the broker to read everything sent so far. No new batches are taken
     /// while there are any.
     receipts: Vec<Receipt>,
@@ -160,7 +160,7 @@ impl Pump {
             options,
             queue,
             outgoing: Bytes::new(),
-            refusals: 0,
+            rejections: 0,
             receipts: Vec::new(),
             reports,
         }
@@ -175,7 +175,7 @@ impl Pump {
             match race(opening, self.client.led_elsewhere(log, &link)).await {
                 Either::Left(Ok((mut sender, mut acks, _))) => {
                     self.last_response_at = self.runtime().now();
-                    self.refusals = 0;
+                    self.rejections = 0;
                     match self.drive(&link, &mut sender, &mut acks).await {
                         Ended::Done => return,
                         Ended::Finished => {}
@@ -236,8 +236,8 @@ impl Pump {
         // The link backs off after a failed connection, but not after a rejected stream.
         let moved = self.client.find_leader(self.options.log).await;
         if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
-            let pause = LEADER_PAUSE.saturating_mul(1 << self.refusals.min(8));
-            self.refusals += 1;
+            let pause = LEADER_PAUSE.saturating_mul(1 << self.rejections.min(8));
+            self.rejections += 1;
             self.runtime().sleep(pause.min(RETRY_BACKOFF)).await;
         }
     }
@@ -249,8 +249,8 @@ impl Pump {
         acks: &mut AckReceiver,
     ) -> Ended {
         loop {
-            let look_at = match self.advance().await {
-                Ok(look_at) => look_at,
+            let next_check_at = match self.advance().await {
+                Ok(next_check_at) => next_check_at,
                 Err(error) => return Ended::Broken(error),
             };
             if self.queue.is_idle() && self.outgoing.is_empty() {
@@ -264,7 +264,7 @@ impl Pump {
                     };
                 }
             }
-            let handled = match self.event(sender, acks, look_at).await {
+            let handled = match self.event(sender, acks, next_check_at).await {
                 Event::Look => Ok(()),
                 Event::Written(Ok(())) if self.outgoing.is_empty() => {
                     self.queue.written();
@@ -273,7 +273,7 @@ impl Pump {
                 Event::Written(written) => written,
                 Event::Acknowledged(Ok(Some(ack))) => self.acknowledged(&ack, acks),
                 Event::Acknowledged(Ok(None)) => Err(acks.ended()),
-                Event::Silent => self.look_for_leader(link).await,
+                Event::Silent => self.check_leader_change(link).await,
                 Event::Acknowledged(Err(error)) => Err(error),
             };
             if let Err(error) = handled {
@@ -378,8 +378,8 @@ impl Pump {
     fn report(&self, ack: &Ack) {
         let code = ack.error();
         if code == ErrorCode::KafkaStorageError {
-            let why = self.queue.why();
-            return why.look(&self.client, &self.options, &self.reports);
+            let reason = self.queue.reason();
+            return reason.report_storage_error(&self.client, &self.options, &self.reports);
         }
         let is_reported = code.is_retriable()
             && code != ErrorCode::NotLeaderOrFollower
@@ -395,7 +395,7 @@ impl Pump {
 
     /// Checks for a leader change after a long wait for acknowledgements, which may be due to a
     /// slow disk or a failed broker.
-    async fn look_for_leader(&mut self, link: &Arc<Link>) -> Result<(), ClientError> {
+    async fn check_leader_change(&mut self, link: &Arc<Link>) -> Result<(), ClientError> {
         let log = self.options.log;
         self.client.check_leader(log).await;
         self.last_response_at = self.runtime().now();
@@ -411,17 +411,17 @@ impl Pump {
         &mut self,
         sender: &mut FrameSender,
         acks: &mut AckReceiver,
-        look_at: Option<Instant>,
+        next_check_at: Option<Instant>,
     ) -> Event {
-        let timer = look_at.map(|at| self.runtime().sleep_until(at));
+        let timer = next_check_at.map(|at| self.runtime().sleep_until(at));
         let suspicious = self.queue.is_awaiting() && self.client.has_others();
         let silent =
             suspicious.then(|| self.runtime().sleep_until(self.last_response_at + SILENCE));
         let outgoing = Some(&mut self.outgoing).filter(|bytes| !bytes.is_empty());
         let written = or_never(outgoing.map(|bytes| sender.send_some(bytes)));
         let stream = race(acks.next(), written);
-        let look = race(self.mailbox.work.notified(), or_never(timer));
-        match race(stream, race(look, or_never(silent))).await {
+        let check = race(self.mailbox.work.notified(), or_never(timer));
+        match race(stream, race(check, or_never(silent))).await {
             Either::Left(Either::Left(ack)) => Event::Acknowledged(ack),
             Either::Left(Either::Right(written)) => Event::Written(written),
             Either::Right(Either::Left(_)) => Event::Look,

@@ -79,14 +79,14 @@ pub(super) struct Queue {
     options: QueueOptions,
     waiting: VecDeque<Batch>,
     awaiting: VecDeque<Batch>,
-    refused: VecDeque<Batch>,
+    rejected: VecDeque<Batch>,
     identity: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
     /// Whether a sequence number was used but not stored, so that the broker rejects later ones.
     gap: bool,
     not_before: Option<Instant>,
     /// The broker's explanation for its storage errors.
-    why: StorageErrorReason,
+    reason: StorageErrorReason,
     /// Whether any batch was answered on the current stream.
     progress: bool,
     spare: Option<BatchBuilder>,
@@ -98,12 +98,12 @@ impl Queue {
             options,
             waiting: VecDeque::new(),
             awaiting: VecDeque::new(),
-            refused: VecDeque::new(),
+            rejected: VecDeque::new(),
             identity: None,
             next_sequence: Sequence(0),
             gap: false,
             not_before: None,
-            why: StorageErrorReason::default(),
+            reason: StorageErrorReason::default(),
             progress: false,
             spare: None,
         }
@@ -131,12 +131,12 @@ impl Queue {
                 self.identify(id, epoch);
             }
         }
-        if !self.refused.is_empty() {
+        if !self.rejected.is_empty() {
             if !self.awaiting.is_empty() {
                 return Next::Wait(None);
             }
-            self.refused.append(&mut self.waiting);
-            std::mem::swap(&mut self.refused, &mut self.waiting);
+            self.rejected.append(&mut self.waiting);
+            std::mem::swap(&mut self.rejected, &mut self.waiting);
         }
         if let Some(at) = self.not_before.filter(|at| *at > now) {
             return Next::Wait(Some(at));
@@ -197,8 +197,9 @@ impl Queue {
                 }
                 Err(error) => {
                     self.gap |= batch.stamp.is_some();
-                    let refusal = ClientError::refused(ErrorCode::InvalidRecord, error.to_string());
-                    batch.completion.complete(Err(refusal));
+                    let rejection =
+                        ClientError::rejected(ErrorCode::InvalidRecord, error.to_string());
+                    batch.completion.complete(Err(rejection));
                     if self.gap && !self.close_gap() {
                         return Next::Wait(None);
                     }
@@ -256,17 +257,17 @@ impl Queue {
             // fatal otherwise.
             code if stamped
                 && is_sequence_error(code)
-                && (self.options.writer.is_none() || !self.refused.is_empty()) =>
+                && (self.options.writer.is_none() || !self.rejected.is_empty()) =>
             {
-                self.put_aside_for_numbers(now, batch, code)
+                self.handle_sequence_error(now, batch, code)
             }
             // Resend to the new leader as soon as it is found.
             code @ ErrorCode::NotLeaderOrFollower => {
-                batch.refusal = Some(code);
-                self.refused.push_back(batch);
+                batch.rejection = Some(code);
+                self.rejected.push_back(batch);
             }
             code if code.is_retriable() => {
-                batch.refusal = Some(code);
+                batch.rejection = Some(code);
                 match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
                     true => self.give_up(&batch, self.damaged()),
                     false => self.put_aside(now, batch),
@@ -299,20 +300,20 @@ impl Queue {
     }
 
     /// Returns the broker's explanation for `KAFKA_STORAGE_ERROR`, if known.
-    pub(super) fn why(&self) -> &StorageErrorReason {
-        &self.why
+    pub(super) fn reason(&self) -> &StorageErrorReason {
+        &self.reason
     }
 
     /// Handles a sequence error. It is expected after a batch that will be resent. Otherwise the
     /// broker has lost acknowledged state, through retention or a power failure with
     /// `write.caching`.
-    fn put_aside_for_numbers(&mut self, now: Instant, mut batch: Batch, code: ErrorCode) {
-        if self.refused.is_empty() && !self.gap {
+    fn handle_sequence_error(&mut self, now: Instant, mut batch: Batch, code: ErrorCode) {
+        if self.rejected.is_empty() && !self.gap {
             tracing::warn!(log = %self.options.log, %code, "the broker has no state for this producer");
         }
-        self.gap |= self.refused.is_empty();
+        self.gap |= self.rejected.is_empty();
         batch.may_be_stored = false;
-        batch.refusal = None;
+        batch.rejection = None;
         self.put_aside(now, batch);
     }
 
@@ -320,7 +321,7 @@ impl Queue {
     /// does not show whether an earlier attempt was stored.
     fn put_aside(&mut self, now: Instant, batch: Batch) {
         self.not_before = Some(now + RETRY_BACKOFF);
-        self.refused.push_back(batch);
+        self.rejected.push_back(batch);
     }
 
     /// Requeues all unacknowledged batches after the stream broke. If the stream made no progress
@@ -329,9 +330,9 @@ impl Queue {
         self.awaiting
             .iter_mut()
             .for_each(|batch| batch.may_be_stored = true);
-        self.refused.append(&mut self.awaiting);
-        self.refused.append(&mut self.waiting);
-        std::mem::swap(&mut self.refused, &mut self.waiting);
+        self.rejected.append(&mut self.awaiting);
+        self.rejected.append(&mut self.waiting);
+        std::mem::swap(&mut self.rejected, &mut self.waiting);
         if !std::mem::take(&mut self.progress) {
             self.not_before = Some(now + RETRY_BACKOFF);
             let is_damage = error.code() == ErrorCode::CorruptMessage;
@@ -351,7 +352,7 @@ impl Queue {
     /// Fails all batches that are not in flight.
     pub(super) fn fail(&mut self, error: &ClientError) {
         while let Some(batch) = self
-            .refused
+            .rejected
             .pop_front()
             .or_else(|| self.waiting.pop_front())
         {
@@ -370,7 +371,7 @@ impl Queue {
         for batch in self.awaiting.iter().filter(|batch| batch.deadline <= now) {
             batch.completion.complete(Err(error.clone()));
         }
-        while let Some(batch) = self.refused.pop_front_if(|batch| batch.deadline <= now) {
+        while let Some(batch) = self.rejected.pop_front_if(|batch| batch.deadline <= now) {
             self.give_up(&batch, self.cause(&batch, &error));
         }
         while let Some(batch) = self.waiting.pop_front_if(|batch| batch.deadline <= now) {
@@ -381,15 +382,15 @@ impl Queue {
     /// Returns the error for an expired batch: the broker's last error if the batch is known not to
     /// be stored, otherwise the timeout.
     fn cause(&self, batch: &Batch, timed_out: &ClientError) -> ClientError {
-        match batch.refusal {
+        match batch.rejection {
             Some(code) if !batch.may_be_stored => {
-                let why = self.why.known_by_now();
-                let why = why.filter(|_| code == ErrorCode::KafkaStorageError);
+                let reason = self.reason.cached_reason();
+                let reason = reason.filter(|_| code == ErrorCode::KafkaStorageError);
                 let message = format!(
                     "the broker repeatedly rejected a batch for {} for {:?}{}",
                     self.options.name(),
                     self.options.delivery_timeout,
-                    why.map_or_else(String::new, |why| format!(": {why}"))
+                    reason.map_or_else(String::new, |reason| format!(": {reason}"))
                 );
                 ClientError::Broker { code, message }
             }
@@ -404,7 +405,7 @@ impl Queue {
 
     /// Returns the next time at which [`Queue::expire`] has work to do.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
-        let first = [self.refused.front(), self.waiting.front()]
+        let first = [self.rejected.front(), self.waiting.front()]
             .into_iter()
             .flatten();
         let awaiting = self.awaiting.iter().find(|batch| batch.deadline > now);
@@ -423,13 +424,13 @@ impl Queue {
 
     /// Returns whether the queue is empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.awaiting.is_empty() && self.refused.is_empty()
+        self.waiting.is_empty() && self.awaiting.is_empty() && self.rejected.is_empty()
     }
 
     /// Returns whether another batch would be sent immediately.
     pub(super) fn has_room(&self) -> bool {
         self.waiting.is_empty()
-            && self.refused.is_empty()
+            && self.rejected.is_empty()
             && self.awaiting.len() < self.options.max_in_flight
     }
 }

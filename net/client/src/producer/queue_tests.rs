@@ -253,8 +253,8 @@ fn a_rejected_batch_backs_off_before_retry() {
     let start = history.now;
     history.send();
     history.send();
-    let refusal = Ack::refused(ErrorCode::ThrottlingQuotaExceeded, Offset(0));
-    history.queue.acknowledged(start, &refusal).unwrap();
+    let rejection = Ack::refused(ErrorCode::ThrottlingQuotaExceeded, Offset(0));
+    history.queue.acknowledged(start, &rejection).unwrap();
     assert_eq!(
         history.queue.next(start),
         Next::Wait(Some(start + RETRY_BACKOFF))
@@ -274,8 +274,8 @@ fn batches_for_another_broker_are_redirected_at_once() {
     let now = history.now;
     history.send();
     history.send();
-    let refusal = Ack::refused(ErrorCode::NotLeaderOrFollower, Offset(0));
-    history.queue.acknowledged(now, &refusal).unwrap();
+    let rejection = Ack::refused(ErrorCode::NotLeaderOrFollower, Offset(0));
+    history.queue.acknowledged(now, &rejection).unwrap();
     let error = ClientError::Protocol("the stream is left".to_owned());
     history.queue.stream_broken(now, &error);
     assert!(matches!(history.queue.next(now), Next::Send(_)));

@@ -158,7 +158,7 @@ impl Client {
                 let message = format!(
                     "topic {topic} cannot delay records because it was not created with delivery.delay.max.ms"
                 );
-                Err(ClientError::refused(ErrorCode::InvalidRecord, message))
+                Err(ClientError::rejected(ErrorCode::InvalidRecord, message))
             }
             QueueResponse::MaxDelayMs(ms) => Ok(ms),
             other => Err(unexpected(other)),

@@ -177,7 +177,7 @@ impl Task {
             }
             for command in commands {
                 let bytes = encode(StreamKind::Queue, &command).map_err(|error| {
-                    ClientError::refused(ErrorCode::InvalidRequest, error.to_string())
+                    ClientError::rejected(ErrorCode::InvalidRequest, error.to_string())
                 })?;
                 let written = send.write_chunk(bytes).await;
                 written.map_err(|error| streams::write_error(self.link.remote(), &error))?;

@@ -11,7 +11,7 @@ use crate::link::Link;
 use crate::{Client, ClientError, control};
 
 /// A client that takes over an id only to abort writes nothing, so any valid timeout works.
-const SHORTEST_TIMEOUT_MS: u32 = 1;
+const MIN_TIMEOUT_MS: u32 = 1;
 
 impl Client {
     /// Lists all transactional ids and their transactions, sorted by id. The listing is paged, so
@@ -49,7 +49,7 @@ impl Client {
     pub async fn abort_transaction(&self, id: &str) -> Result<ProducerIdentity, ClientError> {
         let begin = TransactionRequest::Begin {
             id: id.to_owned(),
-            timeout_ms: SHORTEST_TIMEOUT_MS,
+            timeout_ms: MIN_TIMEOUT_MS,
             producer: None,
         };
         next_producer(self, &begin).await

@@ -8,9 +8,9 @@ use millrace_wire::{ProducerIdentity, Request, Response, TransactionRequest, Tra
 use crate::{Client, ClientError, control};
 
 /// Initial retry delay, for example while the previous transaction's markers are being written. It
-/// grows up to [`LONGEST_PAUSE`].
+/// grows up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Kafka's `max.block.ms`. It is longer than a coordinator failover.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ pub(super) async fn next_producer(
             Err(error) => return Err(error),
         }
         runtime.sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
     }
 }
 

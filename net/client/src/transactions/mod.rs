@@ -151,7 +151,7 @@ impl TransactionalProducer {
             let is_committed = ending.commits() && ended.cause.is_none();
             self.ending = None;
             match ended.next {
-                Ok(next) => self.writer.go_on_as(next),
+                Ok(next) => self.writer.continue_as(next),
                 Err(error) => self.over = Some(error),
             }
             if !is_committed {

@@ -37,8 +37,8 @@ pub(crate) struct FakeMember {
 }
 
 impl FakeGroup {
-    pub(super) fn answer(&mut self, partitions: u32, request: GroupRequest) -> Response {
-        let answer = match request {
+    pub(super) fn respond(&mut self, partitions: u32, request: GroupRequest) -> Response {
+        let response = match request {
             GroupRequest::Heartbeat(heartbeat) => self.heartbeat(partitions, heartbeat),
             GroupRequest::Commit(commit) => match self.commit_errors.pop_front() {
                 Some(code) => Err(code),
@@ -54,8 +54,8 @@ impl FakeGroup {
             GroupRequest::FetchOffsets { .. } => Ok(GroupResponse::Offsets(self.offsets())),
             _ => Err(ErrorCode::InvalidRequest),
         };
-        match answer {
-            Ok(answer) => Response::Group(Box::new(answer)),
+        match response {
+            Ok(response) => Response::Group(Box::new(response)),
             Err(code) => Response::Error(WireError {
                 code: code as i16,
                 message: "the fake coordinator says so".to_owned(),
@@ -131,10 +131,10 @@ impl FakeGroup {
 
     fn target(&self, partitions: u32, id: &str) -> BTreeSet<u32> {
         let count = u32::try_from(self.members.len()).unwrap();
-        let place = self.members.keys().position(|member| member == id).unwrap();
-        let place = u32::try_from(place).unwrap();
+        let index = self.members.keys().position(|member| member == id).unwrap();
+        let index = u32::try_from(index).unwrap();
         (0..partitions)
-            .filter(|partition| partition % count == place)
+            .filter(|partition| partition % count == index)
             .collect()
     }
 }

@@ -45,8 +45,8 @@ pub(crate) enum Fault {
     LoseAck,
     /// The connection breaks before the frame is stored.
     LoseFrame,
-    /// The frame is refused.
-    Refuse(ErrorCode),
+    /// The frame is rejected.
+    Reject(ErrorCode),
     /// The stream is reset.
     Reset(ErrorCode),
     /// The stream never responds again.
@@ -62,7 +62,7 @@ pub(crate) struct State {
     producers: HashMap<(u32, ProducerId), i32>,
     next_producer: i64,
     pub(crate) faults: VecDeque<Fault>,
-    /// Stamps in the order in which frames arrived, also of frames that were refused.
+    /// Stamps in the order in which frames arrived, also of frames that were rejected.
     pub(crate) stamps: Vec<Option<ProducerStamp>>,
     /// If set, the response to every stream.
     pub(crate) garbage: Option<Vec<u8>>,
@@ -228,14 +228,14 @@ impl Serving {
         match kind {
             StreamKind::Control => {
                 let request = message(&mut reader, &mut recv).await?;
-                let response = encode(kind, &self.answer(request)).unwrap();
+                let response = encode(kind, &self.respond(request)).unwrap();
                 send.write_chunk(response).await.ok()?;
                 send.finish().ok()
             }
             StreamKind::Produce => {
                 let open: ProduceOpen = message(&mut reader, &mut recv).await?;
                 if open.log.topic != log(0).topic {
-                    return refuse(&mut send, ErrorCode::UnknownTopicId).await;
+                    return reject(&mut send, ErrorCode::UnknownTopicId).await;
                 }
                 let opened = ProduceOpened {
                     max_message_bytes: MAX_MESSAGE_BYTES,
@@ -266,7 +266,7 @@ impl Serving {
         }
     }
 
-    fn answer(&self, request: Request) -> Response {
+    fn respond(&self, request: Request) -> Response {
         let mut state = self.state.lock().unwrap();
         match request {
             Request::Metadata { topics } => {
@@ -298,7 +298,7 @@ impl Serving {
             Request::Observe { path } => Response::Text(path),
             Request::Group(request) => {
                 let partitions = state.partitions;
-                state.group.answer(partitions, *request)
+                state.group.respond(partitions, *request)
             }
             Request::DescribePartition { log } => {
                 let end = state.ends.get(&log.partition.0).copied().unwrap_or(0);
@@ -345,7 +345,7 @@ impl Serving {
                 .pop_front()
                 .unwrap_or(Fault::None);
             let ack = match fault {
-                Fault::Refuse(code) => {
+                Fault::Reject(code) => {
                     self.note(log, &frame);
                     Ack::refused(code, Offset(0))
                 }
@@ -430,7 +430,7 @@ impl Serving {
             (start, end, state.log_start)
         };
         if start < log_start || start > end {
-            return refuse(&mut send, ErrorCode::OffsetOutOfRange).await;
+            return reject(&mut send, ErrorCode::OffsetOutOfRange).await;
         }
         let opened = ConsumeOpened {
             start: Offset(start),
@@ -493,7 +493,7 @@ async fn message<M: Message>(reader: &mut MessageReader, recv: &mut RecvStream) 
     }
 }
 
-async fn refuse(send: &mut SendStream, code: ErrorCode) -> Option<()> {
+async fn reject(send: &mut SendStream, code: ErrorCode) -> Option<()> {
     let error = WireError {
         code: code as i16,
         message: "the fake broker says so".to_owned(),

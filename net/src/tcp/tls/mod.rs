@@ -275,11 +275,11 @@ impl TlsLayer {
             Phase::Established(records) if !records.is_closed() => records,
             _ => return Err(ErrorKind::NotConnected.into()),
         };
-        let most = self.records_per_send;
+        let max = self.records_per_send;
         out.clear();
-        out.reserve_exact(most * WIRE_LEN);
+        out.reserve_exact(max * WIRE_LEN);
         let (mut cursor, mut owed) = (rope.cursor(), 0);
-        while owed < rope.len().min(most * RECORD_LEN) {
+        while owed < rope.len().min(max * RECORD_LEN) {
             let len = RECORD_LEN.min(rope.len() - owed);
             match records.seal(out, |out| cursor.copy_to(out, len)) {
                 Ok(()) => owed += len,
@@ -301,8 +301,8 @@ impl TlsLayer {
         self.owed = owed;
         if sent < out.len() {
             self.records_per_send = MIN_RECORDS_PER_SEND;
-        } else if owed == most * RECORD_LEN {
-            self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * most);
+        } else if owed == max * RECORD_LEN {
+            self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * max);
         }
         self.leaving.push(Bytes::copy_from_slice(&out[sent..]));
         Ok(())

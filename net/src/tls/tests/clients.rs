@@ -53,7 +53,7 @@ fn issue(name: &str, issuer: Option<&Issued>, change: Change) -> Issued {
     }
 }
 
-fn authority(name: &str, issuer: Option<&Issued>) -> Issued {
+fn ca(name: &str, issuer: Option<&Issued>) -> Issued {
     issue(name, issuer, |params| params.is_ca = CA)
 }
 
@@ -109,7 +109,7 @@ fn the_validity_period_applies_to_version_1_and_to_directly_trusted_certificates
 /// The signature covers the parts that re-encoding replaces or leaves out.
 #[test]
 fn no_byte_of_a_certificate_can_be_changed() {
-    let root = authority("root", None);
+    let root = ca("root", None);
     let with_usages = issue("client", Some(&root), |params| {
         params.is_ca = IsCa::ExplicitNoCa;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -148,7 +148,7 @@ fn a_self_signed_certificate_is_accepted_only_if_it_is_trusted_itself() {
 fn key_usages_must_allow_client_authentication() {
     use ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
     use KeyUsagePurpose::{DigitalSignature, KeyEncipherment};
-    let root = authority("root", None);
+    let root = ca("root", None);
     let cases: [(Change, bool); 6] = [
         (|it| it.is_ca = CA, true),
         (|it| it.key_usages = vec![DigitalSignature], true),
@@ -173,7 +173,7 @@ fn key_usages_must_allow_client_authentication() {
 
 #[test]
 fn only_a_ca_can_sign() {
-    let root = authority("root", None);
+    let root = ca("root", None);
     let changes: [Change; 3] = [
         |_| {},
         |params| params.is_ca = IsCa::ExplicitNoCa,
@@ -189,7 +189,7 @@ fn only_a_ca_can_sign() {
 
 #[test]
 fn intermediates_must_be_valid_and_within_the_path_length() {
-    let root = authority("root", None);
+    let root = ca("root", None);
     let expired = issue("expired", Some(&root), |params| {
         (params.is_ca, params.not_after) = (CA, date_time_ymd(2002, 1, 1));
     });
@@ -201,14 +201,14 @@ fn intermediates_must_be_valid_and_within_the_path_length() {
     });
     let client = issue("client", Some(&last), |_| {});
     assert_eq!(verify(&root, &[&client, &last]), Ok(()));
-    let beyond = authority("beyond", Some(&last));
+    let beyond = ca("beyond", Some(&last));
     let client = issue("client", Some(&beyond), |_| {});
     assert_error_contains(verify(&root, &[&client, &beyond, &last]), &["PathLen"]);
 }
 
 #[test]
 fn name_constraints_apply_to_the_common_name_if_there_is_no_dns_name() {
-    let root = authority("root", None);
+    let root = ca("root", None);
     let constrained = issue("constrained", Some(&root), |params| {
         params.is_ca = CA;
         params.name_constraints = Some(NameConstraints {

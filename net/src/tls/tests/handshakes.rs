@@ -167,7 +167,7 @@ fn client_auth_decides_whether_a_certificate_is_required() {
     let untrusted = key_of(&store("p256.jks", Some(STORE_PASSWORD), None));
     let stolen = CertifiedKey::new(trusted.cert.clone(), Arc::clone(&untrusted.key));
     let keys = [None, Some(trusted), Some(untrusted), Some(Arc::new(stolen))];
-    // `None` is a refusal. Otherwise the value is whether the client has authenticated.
+    // `None` is a rejection. Otherwise the value is whether the client has authenticated.
     for (client_auth, expected) in [
         (ClientAuth::None, [Some(false); 4]),
         (ClientAuth::Requested, [Some(false), Some(true), None, None]),

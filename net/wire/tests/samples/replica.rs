@@ -57,11 +57,11 @@ pub(super) fn opens() -> Vec<(String, Bytes)> {
 }
 
 /// Opens a quorum stream.
-pub(super) fn quorum_open(founding: Option<[u8; FOUNDING_LEN]>) -> Bytes {
+pub(super) fn quorum_open(founding_id: Option<[u8; FOUNDING_LEN]>) -> Bytes {
     let open = QuorumOpen {
         cluster: ClusterId([0xc1; 16]),
         broker: BrokerId(2),
-        founding,
+        founding: founding_id,
     };
     encode(StreamKind::Quorum, &open).unwrap()
 }

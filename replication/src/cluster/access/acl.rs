@@ -8,8 +8,8 @@ use std::fmt;
 
 use millrace_model::ErrorCode;
 
-use super::super::refuse;
-use crate::metadata::Refusal;
+use super::super::reject;
+use crate::metadata::Rejection;
 
 /// Maximum length of a principal or resource name in bytes. Certificate subjects can be long.
 pub const MAX_ACL_TEXT_LEN: usize = 1_024;
@@ -200,8 +200,8 @@ impl Acl {
     ///
     /// # Errors
     /// `INVALID_REQUEST`, as in Kafka.
-    pub fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| refuse(ErrorCode::InvalidRequest, message);
+    pub fn check(&self) -> Result<(), Rejection> {
+        let invalid = |message: String| reject(ErrorCode::InvalidRequest, message);
         if self.name.is_empty() {
             return invalid("an ACL must have a resource name".to_owned());
         }
@@ -324,8 +324,8 @@ impl AclFilter {
     }
 }
 
-fn matches_optional(stated: Option<&str>, found: &str) -> bool {
-    stated.is_none_or(|stated| stated == found)
+fn matches_optional(declared: Option<&str>, found: &str) -> bool {
+    declared.is_none_or(|declared| declared == found)
 }
 
 #[cfg(test)]
@@ -427,8 +427,8 @@ mod tests {
                 ..cluster
             },
         ] {
-            let refused = bad.check().map_err(|refusal| refusal.code);
-            assert_eq!(refused, Err(ErrorCode::InvalidRequest), "{bad:?}");
+            let rejected = bad.check().map_err(|rejection| rejection.code);
+            assert_eq!(rejected, Err(ErrorCode::InvalidRequest), "{bad:?}");
         }
     }
 }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use millrace_model::ErrorCode;
 
-use super::super::{MAX_NAME_LEN, refuse};
-use crate::metadata::Refusal;
+use super::super::{MAX_NAME_LEN, reject};
+use crate::metadata::Rejection;
 
 /// Maximum salt length in bytes. Kafka's tools generate about 25.
 const MAX_SALT_LEN: usize = 256;
@@ -99,13 +99,13 @@ impl ScramMechanism {
 
 impl ScramCredential {
     /// Rejects a credential that is malformed for `mechanism`.
-    pub(super) fn check(&self, mechanism: ScramMechanism) -> Result<(), Refusal> {
+    pub(super) fn check(&self, mechanism: ScramMechanism) -> Result<(), Rejection> {
         let len = mechanism.hash_len();
         let has_keys = self.stored_key.len() == len && self.server_key.len() == len;
         let has_salt = (1..=MAX_SALT_LEN).contains(&self.salt.len());
         match has_keys && has_salt && self.iterations > 0 {
             true => Ok(()),
-            false => refuse(
+            false => reject(
                 ErrorCode::UnacceptableCredential,
                 format!(
                     "a credential must have a salt of 1 to {MAX_SALT_LEN} bytes, a positive iteration count, and keys of {len} bytes"
@@ -122,10 +122,10 @@ impl fmt::Debug for ScramCredential {
 }
 
 /// Rejects an invalid user name.
-pub(super) fn check_user(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_user(name: &str) -> Result<(), Rejection> {
     match (1..=MAX_NAME_LEN).contains(&name.len()) {
         true => Ok(()),
-        false => refuse(
+        false => reject(
             ErrorCode::UnacceptableCredential,
             format!("a user name must have 1 to {MAX_NAME_LEN} bytes"),
         ),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use millrace_model::ErrorCode;
 
-use super::super::refuse;
+use super::super::reject;
 use super::{Access, Acl, QuotaEntity, QuotaValue, UserCredential, credential, quota};
-use crate::metadata::Refusal;
+use crate::metadata::Rejection;
 use crate::quorum::Index;
 
 /// Users, ACLs and quotas in their stored form.
@@ -58,7 +58,7 @@ impl Access {
     }
 
     /// Restores the state from its stored form, validating it as untrusted input.
-    pub(in crate::cluster) fn from_image(image: AccessImage) -> Result<Self, Refusal> {
+    pub(in crate::cluster) fn from_image(image: AccessImage) -> Result<Self, Rejection> {
         image.acls.iter().try_for_each(Acl::check)?;
         let acls: BTreeSet<_> = image.acls.into_iter().map(Arc::new).collect();
         if acls.is_empty() != (image.acls_version == 0) {
@@ -122,6 +122,6 @@ impl Access {
     }
 }
 
-fn impossible<T>(what: &str) -> Result<T, Refusal> {
-    refuse(ErrorCode::InvalidRequest, what)
+fn impossible<T>(what: &str) -> Result<T, Rejection> {
+    reject(ErrorCode::InvalidRequest, what)
 }

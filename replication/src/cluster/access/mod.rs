@@ -28,8 +28,8 @@ pub use quota::{EntityName, QuotaAmount, QuotaChange, QuotaEntity, QuotaValue};
 
 pub(super) use image::AccessImage;
 
-use super::{Applied, Changed, Cluster, CommandResult, refuse};
-use crate::metadata::Refusal;
+use super::{Applied, Changed, Cluster, CommandResult, reject};
+use crate::metadata::Rejection;
 use crate::quorum::Index;
 
 /// Maximum number of ACLs. Each takes a few hundred bytes in every snapshot and on every shard.
@@ -105,7 +105,7 @@ impl Cluster {
         index: Index,
         remove: &[AclFilter],
         add: &[Acl],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         add.iter().try_for_each(Acl::check)?;
         check_width(remove)?;
         let present = &self.access.acls;
@@ -117,19 +117,19 @@ impl Cluster {
         }
         next.extend(add.iter().cloned().map(Arc::new));
         if next.len() > MAX_ACLS.max(present.len()) {
-            return refuse(
+            return reject(
                 ErrorCode::PolicyViolation,
                 format!("a cluster may have at most {MAX_ACLS} ACLs"),
             );
         }
         let to_owned = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
-        let answer = match remove.is_empty() {
+        let response = match remove.is_empty() {
             true => CommandResult::Done,
             false => CommandResult::AclsRemoved(found.iter().map(to_owned).collect()),
         };
         if next == **present {
             let changes = Vec::new();
-            return Ok(Applied { answer, changes });
+            return Ok(Applied { response, changes });
         }
         self.access.acls_version = match next.is_empty() {
             true => Index::ZERO,
@@ -137,14 +137,14 @@ impl Cluster {
         };
         self.access.acls = Arc::new(next);
         let changes = vec![Changed::Acls];
-        Ok(Applied { answer, changes })
+        Ok(Applied { response, changes })
     }
 
     pub(super) fn alter_user(
         &mut self,
         name: &str,
         changes: &[CredentialChange],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         credential::check_user(name)?;
         let present = self.access.credentials(name);
         let mut next: BTreeMap<ScramMechanism, ScramCredential> = present
@@ -162,7 +162,7 @@ impl Cluster {
                     next.insert(*mechanism, credential.clone());
                 }
                 None if next.remove(mechanism).is_none() => {
-                    return refuse(
+                    return reject(
                         ErrorCode::ResourceNotFound,
                         format!("user `{name}` has no password for this mechanism"),
                     );
@@ -181,7 +181,7 @@ impl Cluster {
             return Ok(Applied::done(Vec::new()));
         }
         if present.is_empty() && self.access.users.len() >= MAX_USERS {
-            return refuse(
+            return reject(
                 ErrorCode::PolicyViolation,
                 format!("a cluster may have at most {MAX_USERS} users with passwords"),
             );
@@ -202,7 +202,7 @@ impl Cluster {
         &mut self,
         entity: &QuotaEntity,
         changes: &[QuotaChange],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, Rejection> {
         entity.check()?;
         let present = self.access.quotas.get(entity);
         let mut next: BTreeMap<String, QuotaAmount> = present
@@ -225,7 +225,7 @@ impl Cluster {
             return Ok(Applied::done(Vec::new()));
         }
         if present.is_none() && self.access.quotas.len() >= MAX_QUOTA_ENTITIES {
-            return refuse(
+            return reject(
                 ErrorCode::PolicyViolation,
                 format!(
                     "at most {MAX_QUOTA_ENTITIES} users, clients and addresses may have quotas"
@@ -281,11 +281,11 @@ fn differences<'a, K: Ord, V: PartialEq>(
     all.take_while(move |_| !is_same)
 }
 
-fn check_width(filters: &[AclFilter]) -> Result<(), Refusal> {
+fn check_width(filters: &[AclFilter]) -> Result<(), Rejection> {
     let wide = filters.iter().filter(|filter| filter.only().is_none());
     match wide.count() <= MAX_WIDE_FILTERS {
         true => Ok(()),
-        false => refuse(
+        false => reject(
             ErrorCode::InvalidRequest,
             format!(
                 "a request may have at most {MAX_WIDE_FILTERS} filters that can match several ACLs: split the request"
@@ -294,12 +294,12 @@ fn check_width(filters: &[AclFilter]) -> Result<(), Refusal> {
     }
 }
 
-fn check_len(found: &[Vec<&Arc<Acl>>]) -> Result<(), Refusal> {
+fn check_len(found: &[Vec<&Arc<Acl>>]) -> Result<(), Rejection> {
     let rules = found.iter().flatten();
     let len: usize = rules.map(|acl| ACL_LEN + acl.text_len()).sum();
     match len <= MAX_REMOVED_LEN {
         true => Ok(()),
-        false => refuse(
+        false => reject(
             ErrorCode::InvalidRequest,
             "the filters match more ACLs than fit in one response: split the request",
         ),

@@ -5,8 +5,8 @@ use std::fmt;
 
 use millrace_model::ErrorCode;
 
-use super::super::{MAX_NAME_LEN, MAX_OVERRIDES, refuse};
-use crate::metadata::Refusal;
+use super::super::{MAX_NAME_LEN, MAX_OVERRIDES, reject};
+use crate::metadata::Rejection;
 
 /// The name of a quota entity, or the default entity.
 #[derive(
@@ -101,7 +101,7 @@ impl fmt::Debug for QuotaAmount {
 
 impl QuotaEntity {
     /// Rejects an entity with an invalid name.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Rejection> {
         let is_legal = |name: &EntityName| match name {
             EntityName::Default => true,
             EntityName::Named(name) => (1..=MAX_NAME_LEN).contains(&name.len()),
@@ -112,7 +112,7 @@ impl QuotaEntity {
         };
         match is_legal {
             true => Ok(()),
-            false => refuse(
+            false => reject(
                 ErrorCode::InvalidRequest,
                 format!("a quota entity must have a name of 1 to {MAX_NAME_LEN} bytes"),
             ),
@@ -121,7 +121,7 @@ impl QuotaEntity {
 }
 
 /// Checks that the quotas are sorted by key, unique and have valid amounts.
-pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Refusal> {
+pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Rejection> {
     let is_sorted = values.is_sorted_by(|one, next| one.key < next.key);
     let is_legal = |value: &QuotaValue| {
         let is_named = (1..=MAX_NAME_LEN).contains(&value.key.len());
@@ -129,7 +129,7 @@ pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Refusal> {
     };
     match is_sorted && values.len() <= MAX_OVERRIDES && values.iter().all(is_legal) {
         true => Ok(()),
-        false => refuse(
+        false => reject(
             ErrorCode::InvalidRequest,
             "each quota must be positive and appear only once",
         ),

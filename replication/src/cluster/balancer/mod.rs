@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_model::{BrokerId, LogId, Timestamp};
 
-pub use plan::{BrokerLoad, MAX_PLANNED_MOVES, Move, Obstacle, Plan, Reason};
+pub use plan::{Blocker, BrokerLoad, MAX_PLANNED_MOVES, Move, Plan, Reason};
 pub use report::{DirectoryLoad, LoadReport, LoadResponse, ReplicaLoad};
 pub use space::DirectoryMove;
 
@@ -102,7 +102,7 @@ impl Balancer {
                 .map(|it| broker_load(&layout, it))
                 .collect(),
             moves: layout.required_moves(),
-            obstacles: sample.unreported().map(Obstacle::NoReport).collect(),
+            blockers: sample.unreported().map(Blocker::NoReport).collect(),
             obsolete_pins: cluster
                 .pins()
                 .filter(|it| cluster.topic(*it).is_none())
@@ -110,18 +110,18 @@ impl Balancer {
         };
         let lasting = self.lasting_overloads(&layout, &mut plan);
         if !sample.settings.replicas {
-            plan.obstacles.insert(Obstacle::Disabled);
+            plan.blockers.insert(Blocker::Disabled);
         }
         if cluster.throttled_topics().next().is_some() {
-            plan.obstacles.insert(Obstacle::Throttled);
+            plan.blockers.insert(Blocker::Throttled);
         } else if self.previous.is_none() {
-            plan.obstacles.insert(Obstacle::Measuring);
+            plan.blockers.insert(Blocker::Measuring);
         } else if plan.moves.is_empty() {
-            plan.moves = self.optional_moves(&mut layout, &lasting, &mut plan.obstacles);
+            plan.moves = self.optional_moves(&mut layout, &lasting, &mut plan.blockers);
         }
         let full = layout.nodes.iter().filter(|it| it.lacks_space.get());
-        plan.obstacles
-            .extend(full.map(|it| Obstacle::NoSpace(it.broker.id)));
+        plan.blockers
+            .extend(full.map(|it| Blocker::NoSpace(it.broker.id)));
         plan.moves.sort_by_key(Move::copies);
         self.previous = Some(sample);
         plan
@@ -189,7 +189,7 @@ impl Balancer {
             .overloads(sample.at)
             .partition(|(_, ms)| *ms >= delay_ms && !self.damping.is_backing_off(sample.at));
         if !brief.is_empty() {
-            plan.obstacles.insert(Obstacle::Waiting {
+            plan.blockers.insert(Blocker::Waiting {
                 seconds: delay_ms.unsigned_abs() / 1000,
             });
         }
@@ -200,7 +200,7 @@ impl Balancer {
         &mut self,
         layout: &mut Layout<'_>,
         lasting: &Overloads,
-        obstacles: &mut BTreeSet<Obstacle>,
+        blockers: &mut BTreeSet<Blocker>,
     ) -> Vec<Move> {
         let (sample, cluster) = (layout.sample, &layout.sample.cluster);
         if self.damping.correction.is_empty() {
@@ -219,7 +219,7 @@ impl Balancer {
         if sample.unreported().next().is_none() {
             match self.correct_traffic(layout, lasting) {
                 Ok(()) => moves = layout.moves().collect(),
-                Err(waiting) => obstacles.extend([waiting]),
+                Err(waiting) => blockers.extend([waiting]),
             }
         }
         if sample.settings.replicas {
@@ -247,7 +247,7 @@ impl Balancer {
         &mut self,
         layout: &mut Layout<'_>,
         lasting: &Overloads,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), Blocker> {
         let (sample, before) = (layout.sample, layout.gauges.peaks());
         let relieved = layout.even_traffic(lasting, &self.damping.correction);
         let gains = before
@@ -259,7 +259,7 @@ impl Balancer {
             .damping
             .confirm(sample.at, gain, sample.settings.window_ms);
         if remaining_ms > 0 {
-            return Err(Obstacle::Waiting {
+            return Err(Blocker::Waiting {
                 seconds: remaining_ms.div_ceil(1000),
             });
         }

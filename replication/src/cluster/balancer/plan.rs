@@ -19,7 +19,7 @@ pub struct Plan {
     /// The load of each broker before the moves.
     pub brokers: Vec<BrokerLoad>,
     /// The reasons why further moves are not planned.
-    pub obstacles: BTreeSet<Obstacle>,
+    pub blockers: BTreeSet<Blocker>,
     /// Deleted topics whose pins can be removed.
     pub obsolete_pins: Vec<TopicId>,
 }
@@ -89,7 +89,7 @@ pub struct BrokerLoad {
 
 /// A condition that limits balancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Obstacle {
+pub enum Blocker {
     /// `auto.replica.rebalance.enable` is false.
     Disabled,
     /// An operator's throttled reassignment is in progress.
@@ -186,7 +186,7 @@ impl Reason {
     }
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disabled => f.write_str("auto.replica.rebalance.enable is false, so replicas move only for decommissioning and internal topics"),

@@ -203,8 +203,8 @@ impl Layout<'_> {
                 }
             })
         };
-        let wanted = spread.mean_bytes * (spread.replicas[to] + 1) as f64 - spread.bytes[to];
-        let misfit = |it: &Change| (self.placements[it.placement].bytes as f64 - wanted).abs();
+        let desired = spread.mean_bytes * (spread.replicas[to] + 1) as f64 - spread.bytes[to];
+        let misfit = |it: &Change| (self.placements[it.placement].bytes as f64 - desired).abs();
         let held = self.nodes[from]
             .replicas
             .range(spread.range.clone())

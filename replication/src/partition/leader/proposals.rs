@@ -65,14 +65,14 @@ impl Leader {
         if everyone || self.resigned || !self.in_sync.may_propose(now) {
             return None;
         }
-        let least = match is_planted(Planted::JoinBelowEpochStart) {
+        let min = match is_planted(Planted::JoinBelowEpochStart) {
             true => self.high_watermark,
             false => self.high_watermark.max(self.epoch_start),
         };
         let is_short = committed.len() < self.departures().floor();
         let joining = self.members.iter().filter(|(replica, member)| {
             let is_welcome = is_short || !member.has_fault();
-            is_welcome && !committed.contains(replica) && member.may_join(least)
+            is_welcome && !committed.contains(replica) && member.may_join(min)
         });
         let joining = joining.map(|(replica, _)| *replica).collect();
         Expansion::new(self.in_sync.partition_epoch(), joining)
@@ -92,18 +92,18 @@ impl Leader {
         expansion: &Expansion,
         effects: &mut Vec<Effect>,
     ) {
-        let mut wanted = self.in_sync.committed().clone();
+        let mut desired = self.in_sync.committed().clone();
         for (replica, member) in &mut self.members {
             if expansion.adds(*replica) {
                 // The follower may never have reached the leader's end, and would otherwise leave
                 // again immediately.
                 member.restart_lag(now);
-                wanted.insert(*replica);
+                desired.insert(*replica);
             }
         }
         let id = match self.shares_in_sync {
-            true => self.in_sync.propose_jointly(wanted),
-            false => self.in_sync.propose(wanted),
+            true => self.in_sync.propose_jointly(desired),
+            false => self.in_sync.propose(desired),
         };
         self.send_proposal(id, effects);
     }
@@ -156,7 +156,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn propose_again(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    pub(super) fn retry_proposal(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if let Some(id) = self.in_sync.retry(now) {
             self.send_proposal(id, effects);
         }
@@ -170,12 +170,12 @@ impl Leader {
                 member.map_or(self.broker_epoch, Member::broker_epoch),
             )
         };
-        let wanted = self.in_sync.wanted().expect("a proposal is in flight");
+        let desired = self.in_sync.wanted().expect("a proposal is in flight");
         effects.push(Effect::Propose(Proposal {
             id,
             leader_epoch: self.epoch,
             partition_epoch: self.in_sync.partition_epoch(),
-            in_sync: wanted.iter().map(broker_epoch).collect(),
+            in_sync: desired.iter().map(broker_epoch).collect(),
         }));
     }
 }

@@ -29,8 +29,8 @@ impl Leader {
                 Ok(())
             }
         };
-        if let Err(answer) = result {
-            send(effects, from, session, answer);
+        if let Err(response) = result {
+            send(effects, from, session, response);
         }
     }
 
@@ -51,11 +51,11 @@ impl Leader {
             }
             _ => match member {
                 None => ErrorCode::NotLeaderOrFollower,
-                Some(member) if member.is_past(session) => ErrorCode::StaleBrokerEpoch,
+                Some(member) if member.is_outdated(session) => ErrorCode::StaleBrokerEpoch,
                 Some(_) => return Ok(()),
             },
         };
-        Err(LeaderMessage::Refused(code))
+        Err(LeaderMessage::Rejected(code))
     }
 
     fn subscribe(
@@ -160,7 +160,7 @@ impl Leader {
         if end > ends.streamable {
             // The follower reports records that were never sent.
             member.stop(session, now);
-            return Err(LeaderMessage::Refused(ErrorCode::InvalidRequest));
+            return Err(LeaderMessage::Rejected(ErrorCode::InvalidRequest));
         }
         member.progressed(end);
         member.reported(ends.durable, now);

@@ -43,7 +43,7 @@ fn each_provider_sends_conditions_and_ranges() {
 
 #[test]
 fn a_store_that_ignores_a_condition_is_rejected() {
-    for (ignores, why) in [("if-none-match", "twice"), ("if-match", "outdated")] {
+    for (ignores, reason) in [("if-none-match", "twice"), ("if-match", "outdated")] {
         let (endpoint, mock) = Mock {
             ignores,
             ..Mock::default()
@@ -56,10 +56,10 @@ fn a_store_that_ignores_a_condition_is_rejected() {
             put(&store, "a", "", Condition::None)
                 .unwrap_err()
                 .to_string()
-                .contains(why)
+                .contains(reason)
         );
-        assert!(block_on(deleted).unwrap_err().to_string().contains(why));
-        assert!(store.status().refusal.unwrap().contains(why));
+        assert!(block_on(deleted).unwrap_err().to_string().contains(reason));
+        assert!(store.status().rejection.unwrap().contains(reason));
         assert!(
             mock.lock()
                 .unwrap()
@@ -72,8 +72,8 @@ fn a_store_that_ignores_a_condition_is_rejected() {
 
 #[test]
 fn errors_name_the_cause_and_no_secret() {
-    let unavailable = |why: &str| BucketError::Unavailable(why.to_owned());
-    let denied = |why: &str| BucketError::Denied(why.to_owned());
+    let unavailable = |reason: &str| BucketError::Unavailable(reason.to_owned());
+    let denied = |reason: &str| BucketError::Denied(reason.to_owned());
     for (provider, status, code, expected) in [
         (
             S3,

@@ -263,9 +263,9 @@ impl Decompressor {
             let Err(code) = context.decompress(&mut self.out, stored) else {
                 break;
             };
-            let why = get_error_name(code);
-            if why != ZSTD_NO_ROOM {
-                return Err(malformed(Compression::Zstd, why));
+            let reason = get_error_name(code);
+            if reason != ZSTD_NO_ROOM {
+                return Err(malformed(Compression::Zstd, reason));
             }
             if self.out.capacity() >= limit {
                 return Err(CompressionError::TooLarge { limit });
@@ -315,10 +315,10 @@ pub(super) fn compress_stream(
     Ok(())
 }
 
-pub(super) fn malformed(compression: Compression, why: impl ToString) -> CompressionError {
+pub(super) fn malformed(compression: Compression, reason: impl ToString) -> CompressionError {
     CompressionError::Malformed {
         compression,
-        why: why.to_string(),
+        why: reason.to_string(),
     }
 }
 
@@ -366,8 +366,8 @@ impl Compressor {
         for block in records.chunks(XERIAL_BLOCK_LEN) {
             let compressed = encoder.compress(block, &mut self.block);
             let len = compressed.map_err(|e| malformed(Compression::Snappy, e))?;
-            let stated = u32::try_from(len).expect("a block of 32 KiB stays below 4 GiB");
-            out.extend_from_slice(&stated.to_be_bytes());
+            let declared = u32::try_from(len).expect("a block of 32 KiB stays below 4 GiB");
+            out.extend_from_slice(&declared.to_be_bytes());
             out.extend_from_slice(&self.block[..len]);
         }
         Ok(())

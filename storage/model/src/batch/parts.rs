@@ -74,7 +74,7 @@ impl RecordBatch<'_> {
         Ok(match self.header.compression {
             Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(stored)),
             Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(stored)),
-            // The library refuses a window above 128 MiB.
+            // The library rejects a window above 128 MiB.
             Compression::Zstd => Box::new(
                 zstd::Decoder::with_buffer(stored)
                     .map_err(|error| malformed(Compression::Zstd, error))?,

@@ -108,10 +108,10 @@ impl Unpacked<'_> {
         RecordSummary::of(&self.header, self.records)
     }
 
-    /// Returns the number of records that violate `rules`, and details for at most `most` of them.
+    /// Returns the number of records that violate `rules`, and details for at most `max` of them.
     /// The scan stops at the first unreadable record.
     #[must_use]
-    pub fn faults(&self, rules: &RecordRules, most: usize) -> (usize, Vec<RecordFault>) {
+    pub fn faults(&self, rules: &RecordRules, max: usize) -> (usize, Vec<RecordFault>) {
         let (mut records, mut count, mut faults) = (self.records, 0, Vec::new());
         for index in 0..self.header.record_count {
             let record = StoredRecord::read(&mut records);
@@ -122,7 +122,7 @@ impl Unpacked<'_> {
             };
             if let Some(what) = fault {
                 count += 1;
-                if faults.len() < most {
+                if faults.len() < max {
                     faults.push(RecordFault { index, what });
                 }
             }
@@ -201,8 +201,8 @@ impl RecordRules {
             return Some("a compacted topic needs a key".to_owned());
         }
         let timestamp = record.timestamp(base);
-        let (least, most) = self.timestamps.filter(|_| timestamp != Timestamp::NONE)?;
-        let is_within = (least..=most).contains(&timestamp);
-        (!is_within).then(|| format!("its timestamp {timestamp} is not between {least} and {most}"))
+        let (min, max) = self.timestamps.filter(|_| timestamp != Timestamp::NONE)?;
+        let is_within = (min..=max).contains(&timestamp);
+        (!is_within).then(|| format!("its timestamp {timestamp} is not between {min} and {max}"))
     }
 }

@@ -323,10 +323,10 @@ impl ProduceLimits {
         if claims_append_time && (!keeps_times || times.any_timeless) {
             return Err(ProduceError::AppendTime);
         }
-        let Some((least, most)) = self.timestamps(now) else {
+        let Some((min, max)) = self.timestamps(now) else {
             return Ok(());
         };
-        let refuse = |timestamp, bound, limit_ms| {
+        let reject = |timestamp, bound, limit_ms| {
             Err(ProduceError::Timestamp {
                 timestamp,
                 now,
@@ -334,13 +334,13 @@ impl ProduceLimits {
                 limit_ms,
             })
         };
-        if times.earliest != Timestamp::NONE && times.earliest < least {
+        if times.earliest != Timestamp::NONE && times.earliest < min {
             let limit_ms = self.timestamp_before_max_ms;
-            return refuse(times.earliest, "message.timestamp.before.max.ms", limit_ms);
+            return reject(times.earliest, "message.timestamp.before.max.ms", limit_ms);
         }
-        if times.latest != Timestamp::NONE && times.latest > most {
+        if times.latest != Timestamp::NONE && times.latest > max {
             let limit_ms = self.timestamp_after_max_ms;
-            return refuse(times.latest, "message.timestamp.after.max.ms", limit_ms);
+            return reject(times.latest, "message.timestamp.after.max.ms", limit_ms);
         }
         Ok(())
     }
@@ -381,7 +381,7 @@ fn check_records(
 
 fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(), ProduceError> {
     let attributes = batch.attributes;
-    let refused = [
+    let rejected = [
         (attributes.is_control(), "control"),
         (
             attributes.is_transactional() && transactions == Transactions::Refused,
@@ -390,7 +390,7 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
         (attributes.has_delete_horizon(), "delete horizon"),
         (attributes.has_reserved_bits(), "reserved bits"),
     ];
-    match refused.into_iter().find(|(set, _)| *set) {
+    match rejected.into_iter().find(|(set, _)| *set) {
         Some((_, name)) => Err(ProduceError::Attribute(name)),
         None => Ok(()),
     }

@@ -81,7 +81,7 @@ impl TopicSettings {
         if !self.tiers() {
             return Ok(());
         }
-        for (unit, stated, total, lag) in [
+        for (unit, declared, total, lag) in [
             (
                 "ms",
                 self.local_retention_ms,
@@ -96,23 +96,23 @@ impl TopicSettings {
             ),
         ] {
             let name = format!("local.retention.{unit}");
-            let local = local_limit(stated, total);
+            let local = local_limit(declared, total);
             if let Some(total) = total.filter(|total| local.is_none_or(|local| local > *total)) {
-                let why = format!("must not exceed retention.{unit}, which is {total}");
-                return Err(setting_error(&name, &stated.to_string(), why));
+                let reason = format!("must not exceed retention.{unit}, which is {total}");
+                return Err(setting_error(&name, &declared.to_string(), reason));
             }
             if self.remote_log_copy_disable && local != total {
-                let why = format!(
+                let reason = format!(
                     "must be -2 or equal to retention.{unit} while remote.log.copy.disable is true"
                 );
-                return Err(setting_error(&name, &stated.to_string(), why));
+                return Err(setting_error(&name, &declared.to_string(), reason));
             }
             if let Some((lag, local)) = lag.zip(local).filter(|(lag, local)| lag > local) {
-                let why = format!("must not exceed the effective {name}, which is {local}");
+                let reason = format!("must not exceed the effective {name}, which is {local}");
                 return Err(setting_error(
                     &format!("remote.copy.lag.{unit}"),
                     &lag.to_string(),
-                    why,
+                    reason,
                 ));
             }
         }
@@ -131,9 +131,9 @@ impl TopicSettings {
     }
 }
 
-fn local_limit(stated: i64, total: Option<u64>) -> Option<u64> {
-    match stated {
+fn local_limit(declared: i64, total: Option<u64>) -> Option<u64> {
+    match declared {
         AS_TOTAL => total,
-        _ => u64::try_from(stated).ok(),
+        _ => u64::try_from(declared).ok(),
     }
 }

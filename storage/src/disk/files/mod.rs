@@ -376,7 +376,7 @@ fn create_durable_dirs(path: &Path) -> io::Result<()> {
 fn create_dir(dir: &Path) -> io::Result<bool> {
     match fs::create_dir(dir) {
         Err(_) if dir.is_dir() => Ok(false),
-        made => made.map(|()| true),
+        created => created.map(|()| true),
     }
 }
 

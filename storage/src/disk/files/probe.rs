@@ -17,7 +17,7 @@ pub enum DirectIo {
     /// Direct I/O works.
     Supported,
     /// Direct I/O failed with this error. Use [`super::FileDisk::buffered`] instead.
-    Refused(io::Error),
+    Rejected(io::Error),
 }
 
 /// Probes the file system of `data_dir`, which must exist.
@@ -30,15 +30,15 @@ pub async fn probe(data_dir: &Path) -> Result<DirectIo, DiskError> {
     let path = data_dir.join(format!(".probe-{}-{number}", std::process::id()));
     let file = path.clone();
     let probed = blocking(move || {
-        let answer = write_block(&file).map(|()| read_direct(&file));
-        match (answer, fs::remove_file(&file)) {
-            (Ok(answer), Ok(())) => Ok(answer),
+        let response = write_block(&file).map(|()| read_direct(&file));
+        match (response, fs::remove_file(&file)) {
+            (Ok(response), Ok(())) => Ok(response),
             (Err(source), _) | (_, Err(source)) => Err(source),
         }
     });
     match probed.await {
         Ok(Ok(())) => Ok(DirectIo::Supported),
-        Ok(Err(refusal)) => Ok(DirectIo::Refused(refusal)),
+        Ok(Err(rejection)) => Ok(DirectIo::Rejected(rejection)),
         Err(source) => Err(DiskError {
             operation: "probe",
             path,

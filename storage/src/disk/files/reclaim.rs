@@ -133,12 +133,12 @@ fn shrink(file: &File, step: &mut u64, is_urgent: impl Fn() -> bool) {
         if file.set_len(len).is_err() {
             return;
         }
-        let took = started_at.elapsed();
-        slowest = slowest.max(took);
-        if took > STEP_TIME {
+        let elapsed = started_at.elapsed();
+        slowest = slowest.max(elapsed);
+        if elapsed > STEP_TIME {
             *step = (*step / 2).max(MIN_STEP);
         }
-        std::thread::sleep(took.min(MAX_PAUSE));
+        std::thread::sleep(elapsed.min(MAX_PAUSE));
     }
     if slowest < STEP_TIME / 2 && *step < metadata.len() {
         *step = (*step * 2).min(MAX_STEP);

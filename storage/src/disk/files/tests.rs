@@ -11,9 +11,9 @@ use super::*;
 /// Runs a test on both runtimes.
 fn run(body: impl AsyncFn(&Path)) {
     // The build directory is more likely to be on a real disk than the temporary directory.
-    let place = std::env::current_exe().unwrap();
+    let path = std::env::current_exe().unwrap();
     for kind in [Kind::Uring, Kind::Portable] {
-        let dir = tempfile::tempdir_in(place.parent().unwrap()).unwrap();
+        let dir = tempfile::tempdir_in(path.parent().unwrap()).unwrap();
         millrace_runtime::run(kind, body(dir.path())).unwrap();
     }
 }
@@ -21,7 +21,7 @@ fn run(body: impl AsyncFn(&Path)) {
 async fn best(dir: &Path) -> FileDisk {
     match probe(dir).await.unwrap() {
         DirectIo::Supported => FileDisk::direct(),
-        DirectIo::Refused(_) => FileDisk::buffered(),
+        DirectIo::Rejected(_) => FileDisk::buffered(),
     }
 }
 
@@ -134,8 +134,8 @@ fn opening_and_removing_one_path_at_once_does_no_harm() {
         for task in tasks {
             task.await;
         }
-        let (made, removed) = *seen.borrow();
-        assert!(made > 0 && made - removed == i32::from(path.exists()));
+        let (created, removed) = *seen.borrow();
+        assert!(created > 0 && created - removed == i32::from(path.exists()));
     });
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
 
-const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
+const SECTORS_PER_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
 
 static ZEROS: [u8; BLOCK_LEN] = [0; BLOCK_LEN];
 
@@ -63,7 +63,7 @@ impl Content {
         };
         self.resize(self.len.max(pos + (last + 1) * SECTOR_LEN));
         let own = self.blocks[pos / BLOCK_LEN..].iter_mut();
-        for ((own, new), taken) in own.zip(&from.blocks).zip(taken.chunks(SECTORS_A_BLOCK)) {
+        for ((own, new), taken) in own.zip(&from.blocks).zip(taken.chunks(SECTORS_PER_BLOCK)) {
             own.take_sectors(new, taken);
         }
     }
@@ -109,7 +109,7 @@ impl Block {
         if !taken.contains(&false) || self.0.is_none() && new.0.is_none() {
             return self.clone_from(new);
         }
-        for index in (0..SECTORS_A_BLOCK).filter(|index| taken[*index]) {
+        for index in (0..SECTORS_PER_BLOCK).filter(|index| taken[*index]) {
             let sector = index * SECTOR_LEN..(index + 1) * SECTOR_LEN;
             self.bytes_mut()[sector.clone()].copy_from_slice(&new.bytes()[sector]);
         }

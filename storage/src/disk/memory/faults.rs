@@ -63,12 +63,12 @@ pub(super) struct Faults {
     /// Whether the device is nearly full, with a random amount of free space on each attempt.
     pub(super) crowded: bool,
     /// Whether writes are reported as durable when they are not.
-    pub(super) lying: bool,
+    pub(super) fakes_durability: bool,
 }
 
 impl Faults {
-    pub(super) fn fail(&mut self, place: &str, operation: Operation, after: u64) {
-        self.failing.insert(operation, (after, place.to_owned()));
+    pub(super) fn fail(&mut self, path: &str, operation: Operation, after: u64) {
+        self.failing.insert(operation, (after, path.to_owned()));
     }
 
     /// Returns the faults that survive a restart of the machine or process: the space limits.
@@ -83,7 +83,8 @@ impl Faults {
     /// Counts this operation and returns whether it must fail.
     pub(super) fn strikes(&mut self, operation: Operation, path: &Path) -> bool {
         let failing = self.failing.get_mut(&operation);
-        let failing = failing.filter(|(_, place)| path.to_string_lossy().starts_with(&**place));
+        let failing =
+            failing.filter(|(_, location)| path.to_string_lossy().starts_with(&**location));
         match failing.map(|(left, _)| left) {
             None => false,
             Some(0) => {

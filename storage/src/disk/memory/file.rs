@@ -107,7 +107,10 @@ impl File for MemoryFile {
                     image
                         .unreadable
                         .take_if(|it| (pos..pos + page.as_ref().len() as u64).contains(it));
-                    image.end_write(stamp, durability == Durability::EachWrite && !faults.lying);
+                    image.end_write(
+                        stamp,
+                        durability == Durability::EachWrite && !faults.fakes_durability,
+                    );
                     state.note(|| Event::Write(self.id, pos, page.clone()));
                 }
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -118,7 +121,7 @@ impl File for MemoryFile {
                 Err(_) => image.fail_write(stamp, |_| rng.bool()),
             }
         }
-        self.disk.let_others_run().await;
+        self.disk.yield_randomly().await;
         ended.map_err(|source| self.error(Operation::Write, source))
     }
 
@@ -128,11 +131,11 @@ impl File for MemoryFile {
         self.disk.point().await;
         {
             let mut state = self.disk.state.borrow_mut();
-            if !state.faults.lying {
+            if !state.faults.fakes_durability {
                 state.tree.image_mut(self.id).sync(point);
             }
         }
-        self.disk.let_others_run().await;
+        self.disk.yield_randomly().await;
         Ok(())
     }
 

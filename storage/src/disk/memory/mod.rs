@@ -138,9 +138,9 @@ impl MemoryDisk {
         self.fail_at("", operation, after);
     }
 
-    /// Like `fail`, but only for paths that start with `place`.
-    pub fn fail_at(&self, place: &str, operation: Operation, after: u64) {
-        self.state.borrow_mut().faults.fail(place, operation, after);
+    /// Like `fail`, but only for paths that start with `path`.
+    pub fn fail_at(&self, path: &str, operation: Operation, after: u64) {
+        self.state.borrow_mut().faults.fail(path, operation, after);
     }
 
     /// Simulates other processes that constantly fill and free the device, so that each allocation
@@ -162,8 +162,8 @@ impl MemoryDisk {
 
     /// Makes writes and syncs report durability without providing it, like a device with a broken
     /// write cache.
-    pub fn lie(&self, lying: bool) {
-        self.state.borrow_mut().faults.lying = lying;
+    pub fn fake_durability(&self, fakes_durability: bool) {
+        self.state.borrow_mut().faults.fakes_durability = fakes_durability;
     }
 
     /// Flips one bit of a stored byte. A position beyond the end of the file is ignored.
@@ -255,7 +255,7 @@ impl MemoryDisk {
 
     /// Passes an I/O point, where other tasks may run and the disk may stop.
     async fn point(&self) {
-        self.let_others_run().await;
+        self.yield_randomly().await;
         let stopped = {
             let mut state = self.state.borrow_mut();
             state.points += 1;
@@ -272,7 +272,7 @@ impl MemoryDisk {
     }
 
     /// Yields a random number of times, so that completions can be reordered.
-    async fn let_others_run(&self) {
+    async fn yield_randomly(&self) {
         let yields = self.state.borrow_mut().rng.u32(..=MAX_YIELDS);
         for _ in 0..yields {
             yield_now().await;
@@ -437,7 +437,7 @@ impl Disk for MemoryDisk {
         self.begin(Operation::SyncDir, path).await?;
         self.point().await;
         let synced = self.tree().sync_dir(path);
-        self.let_others_run().await;
+        self.yield_randomly().await;
         synced.map_err(|source| error(Operation::SyncDir, path, source))
     }
 }

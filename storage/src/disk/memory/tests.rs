@@ -56,7 +56,7 @@ fn confirmed_writes_survive_a_crash_at_every_point() {
 fn a_disk_that_ignores_sync_loses_confirmed_writes() {
     let lost = (0..20).any(|seed| {
         let disk = MemoryDisk::new(seed);
-        disk.lie(true);
+        disk.fake_durability(true);
         let confirmed = Rc::new(RefCell::new(0));
         run(seed, workload(disk.clone(), Rc::clone(&confirmed)));
         assert_eq!(*confirmed.borrow(), 10);
@@ -125,15 +125,15 @@ fn a_full_disk_recovers() {
 #[test]
 fn bit_rot_changes_only_the_given_bit() {
     let disk = MemoryDisk::new(5);
-    let rotten = disk.clone();
+    let corrupted = disk.clone();
     run(5, async move {
         let file = disk.open(Path::new("/file"), DURABLE).await.unwrap();
         file.write_at(&page(&disk, 0), 0).await.unwrap();
         disk.sync_dir(Path::new("/")).await.unwrap();
     });
-    rotten.flip(Path::new("/file"), 100, 3).unwrap();
-    let after = rotten.crash(&mut fastrand::Rng::with_seed(5));
-    for disk in [rotten, after] {
+    corrupted.flip(Path::new("/file"), 100, 3).unwrap();
+    let after = corrupted.crash(&mut fastrand::Rng::with_seed(5));
+    for disk in [corrupted, after] {
         let found = disk.content(Path::new("/file")).unwrap();
         let ones: Vec<_> = (0..BLOCK_LEN).filter(|at| found[*at] != 0).collect();
         assert_eq!((ones, found[100]), (vec![100], 8));

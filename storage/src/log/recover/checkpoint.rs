@@ -11,7 +11,7 @@ use crate::layout::CHECKPOINT_FILE;
 use crate::log::Log;
 use crate::log::seal::SegmentEnd;
 use crate::scan::{Item, Scanner, Step};
-use crate::segment::{Closing, Segment, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::space::Space;
 use crate::start_file::MAX_START_FILE_LEN;
 use millrace_model::{FRAME_HEADER_LEN, WriteHeader};
@@ -48,7 +48,7 @@ impl<D: Disk> Log<D> {
             let len = last.data_end.plus(FRAME_HEADER_LEN).block_ceil().0;
             let end = (len > MIN_SEGMENT_LEN).then(|| {
                 let index = last.index.as_deref().cloned().unwrap_or_default();
-                let closing = Closing::new(&state.epochs, &state.producers);
+                let closing = SegmentEndState::new(&state.epochs, &state.producers);
                 SegmentEnd::new(&last, index, &closing, state.clock, state.seed)
             });
             (last.base, len, end)

@@ -73,7 +73,7 @@ impl<D: Disk> Recovery<'_, D> {
 
     /// Removes segments that were merged into an earlier compacted segment but survived a crash.
     /// This runs first, because they are no longer part of the log.
-    pub(super) async fn leave_out_merged(
+    pub(super) async fn exclude_merged(
         &mut self,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
@@ -122,7 +122,7 @@ impl<D: Disk> Recovery<'_, D> {
 
     /// Excludes obsolete segments: those removed by a truncation that a crash interrupted, newest
     /// first, and those below the local start.
-    pub(super) async fn leave_out(
+    pub(super) async fn exclude_obsolete(
         &mut self,
         mut files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
@@ -218,7 +218,7 @@ impl<D: Disk> Recovery<'_, D> {
             let (end, data_end) = (segment.end, segment.data_end);
             self.segments.push_back(segment);
             if gap {
-                self.refuse(
+                self.reject(
                     n,
                     end,
                     data_end,

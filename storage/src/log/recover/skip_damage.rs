@@ -151,7 +151,7 @@ impl<D: Disk> Recovery<'_, D> {
             Role::Last => None,
         };
         let has_more = end.is_some_and(|end| finding.expected >= end);
-        if decide(&finding) != Decision::Refuse || has_more {
+        if decide(&finding) != Decision::Reject || has_more {
             return Ok(None);
         }
         let scanner = &scanned.scanner;
@@ -169,7 +169,7 @@ impl<D: Disk> Recovery<'_, D> {
             }),
             // No valid data follows, so the lost range extends to the segment's end.
             (None, Some(end)) => Some(Damage {
-                bytes: from..from.plus(Damage::least_len(&(finding.expected..end))),
+                bytes: from..from.plus(Damage::min_len(&(finding.expected..end))),
                 offsets: finding.expected..end,
                 epoch,
                 begins_write: true,
@@ -191,7 +191,7 @@ impl<D: Disk> Recovery<'_, D> {
                 bytes: bytes.end.since(bytes.start) as u64,
                 skipped: self.now,
             };
-            self.note_lost(lost).await?;
+            self.record_lost(lost).await?;
         }
         self.fill(&file, damage).await?;
         self.note(format!(
@@ -243,7 +243,7 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    async fn note_lost(&mut self, lost: Lost) -> Result<(), DiskError> {
+    async fn record_lost(&mut self, lost: Lost) -> Result<(), DiskError> {
         let start = self.start.log_start;
         self.lost.retain(|known| {
             let is_same = known.from < lost.to && lost.from < known.to;

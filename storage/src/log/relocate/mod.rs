@@ -67,7 +67,9 @@ impl<D: Disk> LogMove<D> {
         let copy = LogCopy::new(log.clone(), Rc::clone(target));
         self.target.discard_copy(log.id()).await?;
         target.disk.create_dir_all(&copy.dir).await?;
-        log.shared.breaks_off.set(log.shared.breaks_off.get() + 1);
+        log.shared
+            .stop_requests
+            .set(log.shared.stop_requests.get() + 1);
         self.copies.push(copy);
         Ok(())
     }
@@ -137,7 +139,9 @@ impl<D: Disk> LogMove<D> {
 impl<D: Disk> Drop for LogMove<D> {
     fn drop(&mut self) {
         for LogCopy { log, .. } in &self.copies {
-            log.shared.breaks_off.set(log.shared.breaks_off.get() - 1);
+            log.shared
+                .stop_requests
+                .set(log.shared.stop_requests.get() - 1);
         }
     }
 }

@@ -61,7 +61,7 @@ impl<D: Disk> Drop for Pause<D> {
         shared.state.borrow_mut().writes = Writes::Running;
         self.gates.clear();
         if shared.state.borrow().is_lost() && !shared.device.is_taken() {
-            self.log.take_back();
+            self.log.roll_back();
         }
         shared.watch.notify();
     }
@@ -85,6 +85,6 @@ impl<D: Disk> Log<D> {
     }
 
     fn depends_on_journal(&self) -> bool {
-        self.written_end() < self.shared.state.borrow().appender.next_to_give()
+        self.written_end() < self.shared.state.borrow().appender.next_to_journal()
     }
 }

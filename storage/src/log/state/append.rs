@@ -7,7 +7,7 @@ use crate::planted::{Planted, is_planted};
 use crate::producers::{ProducerShare, Producers, Verdict};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::scan::FrameSummary;
-use crate::segment::{Closing, Segment, Stage};
+use crate::segment::{Segment, SegmentEndState, Stage};
 use crate::{AppendError, Appended, Latch};
 use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
 
@@ -76,7 +76,7 @@ impl<D: Disk> State<D> {
     ) -> Result<Option<Appended>, AppendError> {
         let room = self.appender.stage(len);
         let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        recognise(&self.producers, &self.producer_share, &frame, terms)
+        find_duplicate(&self.producers, &self.producer_share, &frame, terms)
     }
 
     pub(in crate::log) fn is_roll_due(&self, len: usize) -> bool {
@@ -121,7 +121,7 @@ impl<D: Disk> State<D> {
         else {
             return;
         };
-        last.close(Closing::new(&self.epochs, &self.producers));
+        last.close(SegmentEndState::new(&self.epochs, &self.producers));
     }
 
     /// Copies the frame into the append buffer, validates it there, and assigns its offset.
@@ -131,13 +131,13 @@ impl<D: Disk> State<D> {
         sent: ProducerInput<'_>,
         terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
-        let place = self.appender.accepted().clone();
+        let position = self.appender.accepted().clone();
         let room = self.appender.stage(len);
         let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        if let Some(known) = recognise(&self.producers, &self.producer_share, &frame, terms)? {
+        if let Some(known) = find_duplicate(&self.producers, &self.producer_share, &frame, terms)? {
             return Ok(known);
         }
-        let frame = FrameSummary::of(&frame.assign(place.offset, self.epoch, self.clock));
+        let frame = FrameSummary::of(&frame.assign(position.offset, self.epoch, self.clock));
         self.take(&frame);
         Ok(Appended {
             base_offset: frame.base,
@@ -228,11 +228,15 @@ impl<D: Disk> State<D> {
 
     /// Accepts the staged frame.
     pub(in crate::log) fn take(&mut self, frame: &FrameSummary) {
-        let place = self.appender.accepted().segment;
+        let position = self.appender.accepted().segment;
         let placed = self.appender.commit(frame.len, frame.next);
-        self.note_boundary(frame, placed);
-        if self.segments.back().is_none_or(|last| last.base != place) {
-            self.segments.push_back(Segment::new(place, self.clock));
+        self.record_boundary(frame, placed);
+        if self
+            .segments
+            .back()
+            .is_none_or(|last| last.base != position)
+        {
+            self.segments.push_back(Segment::new(position, self.clock));
         }
         let segment = self
             .segments
@@ -258,7 +262,7 @@ impl<D: Disk> State<D> {
 
 /// Returns the original append if the frame is a duplicate from an idempotent producer. Rejects a
 /// new producer if `share` has no room for it.
-fn recognise(
+fn find_duplicate(
     producers: &Producers,
     share: &ProducerShare,
     frame: &ProducedFrame<'_>,

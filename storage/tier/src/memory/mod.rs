@@ -31,9 +31,9 @@ pub struct Faults {
     /// The duration of a request, which takes effect halfway. Needs [`MemoryBucket::with_sleep`].
     pub latency: Range<Duration>,
     /// A request fails without effect.
-    pub refused: f64,
+    pub rejected: f64,
     /// A write, or part of a deletion, takes effect but reports an error.
-    pub lost_answers: f64,
+    pub lost_responses: f64,
     /// A write or deletion times out and takes effect during a later request.
     pub late_writes: f64,
     /// A read returns truncated or altered bytes.
@@ -50,8 +50,8 @@ impl Faults {
     pub fn hostile() -> Self {
         Self {
             latency: Duration::from_millis(1)..Duration::from_millis(200),
-            refused: 0.05,
-            lost_answers: 0.05,
+            rejected: 0.05,
+            lost_responses: 0.05,
             late_writes: 0.05,
             damaged_reads: 0.03,
             ..Self::default()

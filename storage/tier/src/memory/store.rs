@@ -12,7 +12,7 @@ use super::{Faults, Requests};
 use crate::{BucketError, Condition, Listed, Object, ObjectId, Version};
 
 /// The probability that a late write takes effect before a request.
-const LANDING: f64 = 0.2;
+const LATE_WRITE_PROBABILITY: f64 = 0.2;
 
 pub(super) struct Store {
     pub(super) objects: BTreeMap<String, Object>,
@@ -58,7 +58,7 @@ impl Store {
             return Err(timeout());
         }
         let result = self.write(key, bytes, &condition);
-        match self.happens(self.faults.lost_answers) {
+        match self.happens(self.faults.lost_responses) {
             true => Err(conflict.unwrap_or_else(timeout)),
             false => result,
         }
@@ -118,7 +118,7 @@ impl Store {
             self.late.extend(keys.into_iter().map(LateWrite::Delete));
             return Err(timeout());
         }
-        let is_partial = self.happens(self.faults.lost_answers);
+        let is_partial = self.happens(self.faults.lost_responses);
         for key in keys {
             if !is_partial || self.rng.bool() {
                 self.objects.remove(&key);
@@ -148,10 +148,10 @@ impl Store {
         if self.faults.away {
             return Err(timeout());
         }
-        if self.happens(LANDING) {
+        if self.happens(LATE_WRITE_PROBABILITY) {
             self.land_one();
         }
-        if !self.happens(self.faults.refused) {
+        if !self.happens(self.faults.rejected) {
             return Ok(());
         }
         Err(match self.rng.u8(..3) {

@@ -33,7 +33,11 @@ impl Writer {
         let (mut start, mut excess) = (self.draft.log_start, retention.excess_bytes);
         let mut unvisited: Vec<_> = self.draft.entries.iter().rev().copied().collect();
         while let Some(entry) = unvisited.pop() {
-            if entry.bytes <= excess || retention.before.is_some_and(|time| entry.youngest < time) {
+            if entry.bytes <= excess
+                || retention
+                    .before
+                    .is_some_and(|time| entry.newest_timestamp < time)
+            {
                 excess = excess.saturating_sub(entry.bytes);
                 start = start.max(entry.end);
             } else if entry.is_page()

@@ -16,7 +16,7 @@ use millrace_model::{LeaderEpoch, LogId, Timestamp};
 
 use crate::planted::{Planted, is_planted};
 use crate::swap::{begin_term, swap};
-use crate::{Authority, Bucket, Head, ObjectId, Owner, TierError, Version, keys};
+use crate::{Bucket, ChangeAuthor, Head, ObjectId, Owner, TierError, Version, keys};
 
 pub use expiry::Retention;
 pub use objects::Uploaded;
@@ -96,7 +96,7 @@ impl Writer {
         };
         let (head, version) = begin_term(
             bucket,
-            Authority {
+            ChangeAuthor {
                 log,
                 owner,
                 nonce,

@@ -12,12 +12,12 @@ use futures_lite::future::{BoxedLocal, block_on, poll_once, yield_now, zip};
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_tier::memory::{Faults, MemoryBucket};
 use millrace_tier::{
-    Authority, Claim, Head, Priority, Retention, Seek, TierError, Writer, find, purge, sweep,
+    ChangeAuthor, Claim, Head, Priority, Retention, Seek, TierError, Writer, find, purge, sweep,
     take_over, tombstone,
 };
 
 use crate::checker::{Checker, check_lookups, ensure};
-use crate::support::{LOG, NOW, authority, claim, object, owner, time_of};
+use crate::support::{LOG, NOW, change_author, claim, object, owner, time_of};
 
 const HISTORIES: u64 = 100;
 const STEPS: usize = 600;
@@ -232,16 +232,16 @@ impl World {
     fn restore(&mut self) {
         let is_cluster = self.rng.bool();
         self.generation += u64::from(is_cluster);
-        let authority = Authority {
+        let author = ChangeAuthor {
             nonce: self.rng.u64(..),
-            ..authority(self.generation)
+            ..change_author(self.generation)
         };
         let (bucket, epoch) = (self.bucket.clone(), LeaderEpoch(self.epoch));
         self.epoch += 1;
         self.tasks.push(Box::pin(async move {
             drop(match is_cluster {
-                true => take_over(&bucket, authority).await,
-                false => tombstone(&bucket, authority, epoch).await,
+                true => take_over(&bucket, author).await,
+                false => tombstone(&bucket, author, epoch).await,
             });
             Ok(())
         }));
@@ -272,7 +272,7 @@ impl World {
         self.bucket.set_faults(Faults::hostile());
         while block_on(purge(
             &self.bucket,
-            authority(self.generation),
+            change_author(self.generation),
             LeaderEpoch(u32::MAX),
         ))
         .is_err()

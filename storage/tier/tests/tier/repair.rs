@@ -13,7 +13,12 @@ use crate::support::*;
 
 /// Rebuilds the head as a restore does, and sweeps.
 fn restore(bucket: &MemoryBucket) -> Option<Head> {
-    let head = block_on(rebuild_head(bucket, authority(2), &KnownState::default())).unwrap()?;
+    let head = block_on(rebuild_head(
+        bucket,
+        change_author(2),
+        &KnownState::default(),
+    ))
+    .unwrap()?;
     block_on(sweep(bucket, &head)).unwrap();
     Some(head)
 }
@@ -119,7 +124,11 @@ fn no_head_is_written_without_a_damaged_object_that_replaced_the_last_one() {
     let last = writer.draft().entries.last().unwrap().key(LOG);
     bucket.set_object(&last, Some(Bytes::from("damaged")));
     bucket.set_object(&keys::head(LOG), None);
-    let result = block_on(rebuild_head(&bucket, authority(2), &KnownState::default()));
+    let result = block_on(rebuild_head(
+        &bucket,
+        change_author(2),
+        &KnownState::default(),
+    ));
     assert!(matches!(result, Err(TierError::Damaged { .. })));
 }
 
@@ -128,7 +137,7 @@ fn a_tombstone_lists_the_objects_of_a_lost_head() {
     for damaged in [None, Some(Bytes::from("MRH1 damaged"))] {
         let (bucket, writer) = filled(8);
         bucket.set_object(&keys::head(LOG), damaged);
-        let head = block_on(tombstone(&bucket, authority(1), LeaderEpoch(1))).unwrap();
+        let head = block_on(tombstone(&bucket, change_author(1), LeaderEpoch(1))).unwrap();
         assert_eq!(head.entries, writer.head().entries);
         assert!(head.deleted_at.is_some());
     }
@@ -138,7 +147,7 @@ fn a_tombstone_lists_the_objects_of_a_lost_head() {
 fn a_recovered_cluster_does_not_repeat_a_deletion_that_a_restore_has_undone() {
     let (bucket, _) = filled(8);
     leader(&bucket, 2);
-    let head = block_on(tombstone(&bucket, authority(2), LeaderEpoch(1))).unwrap();
+    let head = block_on(tombstone(&bucket, change_author(2), LeaderEpoch(1))).unwrap();
     assert_eq!(head.deleted_at, None);
 }
 
@@ -154,7 +163,7 @@ fn a_cached_head_is_read_again_after_a_rejected_write() {
     block_on(writer.append(&bucket, object(4..8))).unwrap();
     block_on(writer.commit(&bucket, NOW)).unwrap();
     assert_eq!(end(), 4);
-    let head = block_on(take_over_once(&cache, authority(2))).unwrap();
+    let head = block_on(take_over_once(&cache, change_author(2))).unwrap();
     assert_eq!((head.tiered_end.0, end()), (8, 8));
 }
 
@@ -168,7 +177,7 @@ fn a_missing_first_object_does_not_advance_a_known_log_start_offset() {
         tier: writer.head().state(),
         evicted: None,
     };
-    let head = block_on(rebuild_head(&bucket, authority(1), &known));
+    let head = block_on(rebuild_head(&bucket, change_author(1), &known));
     assert_eq!(head.unwrap().unwrap().log_start, Offset::ZERO);
 }
 
@@ -184,7 +193,7 @@ fn a_lost_last_object_becomes_a_gap_until_it_returns() {
         tier: writer.head().state(),
         evicted: Some(Offset(0)..Offset(8)),
     };
-    let rebuild = || block_on(rebuild_head(&bucket, authority(1), &known));
+    let rebuild = || block_on(rebuild_head(&bucket, change_author(1), &known));
     let (old, new) = (writer.head(), rebuild().unwrap().unwrap());
     assert_eq!(
         (new.entries[0], new.tiered_end),
@@ -207,7 +216,7 @@ fn no_head_is_written_to_a_store_without_any_evicted_record() {
         tier: writer.head().state(),
         evicted: Some(Offset(0)..Offset(4)),
     };
-    let result = block_on(rebuild_head(&bucket, authority(1), &known));
+    let result = block_on(rebuild_head(&bucket, change_author(1), &known));
     assert!(matches!(result, Err(TierError::Incomplete { .. })));
     assert_eq!(bucket.object(&keys::head(LOG)), None);
 }

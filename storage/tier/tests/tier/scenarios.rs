@@ -62,7 +62,7 @@ fn a_leader_that_wakes_after_the_next_claim_commits_nothing() {
     );
     assert_eq!(old.head().tiered_end, Offset(4));
     assert_eq!(
-        refusal(&bucket, claim(1)),
+        rejection(&bucket, claim(1)),
         TierError::Fenced(LeaderEpoch(2))
     );
     assert_eq!(block_on(sweep(&bucket, new.head())), Ok(1));
@@ -208,7 +208,7 @@ fn only_a_later_generation_takes_a_partition_over() {
         generation: 1,
     };
     assert_eq!(
-        refusal(
+        rejection(
             &bucket,
             Claim {
                 owner: foreign,
@@ -217,14 +217,14 @@ fn only_a_later_generation_takes_a_partition_over() {
         ),
         TierError::ForeignOwner(owner(1))
     );
-    block_on(take_over(&bucket, authority(2))).unwrap();
+    block_on(take_over(&bucket, change_author(2))).unwrap();
     old.restart_at(Offset(4));
     assert_eq!(
         block_on(old.commit(&bucket, NOW)),
         Err(TierError::Superseded)
     );
     assert_eq!(
-        block_on(purge(&bucket, authority(1), LeaderEpoch(1))),
+        block_on(purge(&bucket, change_author(1), LeaderEpoch(1))),
         Err(TierError::ForeignOwner(owner(2)))
     );
     assert_holds_only(&bucket, 0..4);
@@ -233,26 +233,26 @@ fn only_a_later_generation_takes_a_partition_over() {
 #[test]
 fn a_deleted_partition_can_be_restored_until_it_is_purged() {
     let (bucket, _) = filled(20);
-    let delete = || block_on(tombstone(&bucket, authority(1), LeaderEpoch(3))).unwrap();
+    let delete = || block_on(tombstone(&bucket, change_author(1), LeaderEpoch(3))).unwrap();
     assert_eq!(delete().deleted_at, Some(NOW));
-    assert_eq!(refusal(&bucket, claim(3)), TierError::Deleted);
+    assert_eq!(rejection(&bucket, claim(3)), TierError::Deleted);
     let restored = leader(&bucket, 4);
     assert_eq!(delete(), **restored.head());
     assert_eq!(
-        block_on(purge(&bucket, authority(1), LeaderEpoch(3))),
+        block_on(purge(&bucket, change_author(1), LeaderEpoch(3))),
         Err(TierError::Fenced(LeaderEpoch(4)))
     );
     assert_holds_only(&bucket, 0..20);
 
     let foreign = keys::partition_directory(LOG) + "/1-1-1.data";
     bucket.set_object(&foreign, Some(Bytes::new()));
-    block_on(purge(&bucket, authority(1), LeaderEpoch(4))).unwrap();
+    block_on(purge(&bucket, change_author(1), LeaderEpoch(4))).unwrap();
     assert_eq!(bucket.keys(), [foreign]);
     let missing = TierError::Missing {
         key: keys::head(LOG),
     };
     assert_eq!(
-        refusal(
+        rejection(
             &bucket,
             Claim {
                 may_create: false,
@@ -263,6 +263,6 @@ fn a_deleted_partition_can_be_restored_until_it_is_purged() {
     );
 }
 
-fn refusal(bucket: &MemoryBucket, claim: Claim) -> TierError {
+fn rejection(bucket: &MemoryBucket, claim: Claim) -> TierError {
     block_on(Writer::claim(bucket, claim, NOW)).unwrap_err()
 }

@@ -9,7 +9,7 @@ use millrace_model::{
     ProducerId, Timestamp, TimestampType, TopicId,
 };
 use millrace_tier::memory::MemoryBucket;
-use millrace_tier::{AbortedRange, Authority, Claim, DataObject, ObjectBuilder, Owner, Writer};
+use millrace_tier::{AbortedRange, ChangeAuthor, Claim, DataObject, ObjectBuilder, Owner, Writer};
 
 pub(crate) const LOG: LogId = LogId {
     topic: TopicId(*b"0123456789abcdef"),
@@ -87,8 +87,8 @@ pub(crate) fn owner(generation: u64) -> Owner {
     }
 }
 
-pub(crate) fn authority(generation: u64) -> Authority {
-    Authority {
+pub(crate) fn change_author(generation: u64) -> ChangeAuthor {
+    ChangeAuthor {
         log: LOG,
         owner: owner(generation),
         nonce: 0,

@@ -182,7 +182,7 @@ async fn explain(
         commands: Vec<String>,
     }
 
-    let what = format!("{} {}", spelled(operation), resource);
+    let what = format!("{} {}", kebab_case(operation), resource);
     let request = AccessAsk::Explain {
         principal: principal(user),
         address,
@@ -250,7 +250,7 @@ fn rows(rules: &[AccessRule]) -> Vec<Row> {
     let row = |rule: &AccessRule| Row {
         principal: rule.principal.clone(),
         permission: if allows(rule) { "allow" } else { "deny" },
-        operation: Operation::from_number(rule.operation).map_or_else(unknown, spelled),
+        operation: Operation::from_number(rule.operation).map_or_else(unknown, kebab_case),
         resource_type: ResourceType::from_number(rule.resource).map_or("unknown", |it| it.name()),
         resource_name: rule.name.clone(),
         pattern_type: PatternType::from_number(rule.pattern).map_or("unknown", |it| it.name()),
@@ -377,7 +377,7 @@ struct RuleArguments<'a>(&'a AccessRule);
 impl fmt::Display for RuleArguments<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(rule) = self;
-        let operation = Operation::from_number(rule.operation).map_or_else(unknown, spelled);
+        let operation = Operation::from_number(rule.operation).map_or_else(unknown, kebab_case);
         let resource = Resource::of(rule).map_or_else(unknown, |it| it.to_string());
         write!(
             f,
@@ -422,7 +422,7 @@ fn user_of(principal: &str) -> &str {
 }
 
 /// Converts an operation's name to kebab case, such as `describe-configs`.
-fn spelled(operation: Operation) -> String {
+fn kebab_case(operation: Operation) -> String {
     let mut spelled = String::new();
     for c in operation.name().chars() {
         if c.is_ascii_uppercase() && !spelled.is_empty() {
@@ -450,7 +450,7 @@ fn parse_operation(text: &str) -> Result<Operation, String> {
     let mut all = Operation::ALL.iter().copied();
     all.find(|operation| plain(operation.name()) == plain(text))
         .ok_or_else(|| {
-            let all = Operation::ALL.iter().copied().map(spelled);
+            let all = Operation::ALL.iter().copied().map(kebab_case);
             format!("expected one of {}", all.collect::<Vec<_>>().join(", "))
         })
 }
@@ -533,7 +533,7 @@ mod tests {
             assert!(parse_resource(wrong).is_err(), "{wrong}");
         }
         for operation in Operation::ALL {
-            assert_eq!(parse_operation(&spelled(*operation)), Ok(*operation));
+            assert_eq!(parse_operation(&kebab_case(*operation)), Ok(*operation));
             assert_eq!(parse_operation(operation.name()), Ok(*operation));
         }
         assert!(parse_operation("any").is_err());

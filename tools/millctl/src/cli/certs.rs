@@ -12,7 +12,9 @@ use serde::Serialize;
 
 use super::exit::{Exit, Failure};
 use super::output::{Output, table};
-use crate::cluster::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
+use crate::cluster::certificates::{
+    BrokerCertificate, CertificateAuthority, CertificateError, CertificateSpec,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct Certs {
@@ -127,19 +129,17 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             "--host names broker {stray}, which is not in --nodes"
         )));
     }
-    let joins = match (Authority::exists(&certs.dir), certs.cluster_id) {
+    let joins = match (CertificateAuthority::exists(&certs.dir), certs.cluster_id) {
         (true, _) => VoterChoice::Existing,
         (false, Some(_)) => VoterChoice::First,
         (false, None) => VoterChoice::AllNew,
     };
-    let authority =
-        Authority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
+    let ca =
+        CertificateAuthority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
     if !certs.renew {
         // Check first, so that either all certificates are created or none.
         let brokers = nodes.iter().map(|node| BrokerId(*node));
-        authority
-            .expect_none(brokers)
-            .map_err(|error| failed(&error))?;
+        ca.expect_none(brokers).map_err(|error| failed(&error))?;
     }
     let mut brokers = Vec::new();
     for node in nodes {
@@ -147,26 +147,26 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             .hosts
             .iter()
             .filter(|host| host.node.is_none_or(|of| of == node));
-        let terms = Terms {
+        let terms = CertificateSpec {
             hosts: hosts.map(|host| host.name_of(node)).collect(),
             days: certs.days,
         };
-        let made = match certs.renew {
-            true => authority.renew(BrokerId(node), &terms),
-            false => authority.issue(BrokerId(node), &terms),
+        let created = match certs.renew {
+            true => ca.renew(BrokerId(node), &terms),
+            false => ca.issue(BrokerId(node), &terms),
         };
-        brokers.push(shown(made.map_err(|error| failed(&error))?));
+        brokers.push(shown(created.map_err(|error| failed(&error))?));
     }
-    let made = CertificateReport {
-        cluster_id: authority.cluster().to_string(),
+    let created = CertificateReport {
+        cluster_id: ca.cluster().to_string(),
         authority: Files {
-            certificate: authority.file(),
-            key: authority.key_file(),
+            certificate: ca.file(),
+            key: ca.key_file(),
         },
         voters: joins.voters(&brokers),
         brokers,
     };
-    output.result(&made, |made| text(made, joins))
+    output.result(&created, |created| text(created, joins))
 }
 
 /// The brokers that the new brokers should list as quorum voters. Listing a broker that has not
@@ -207,24 +207,24 @@ fn failed(error: &CertificateError) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
-fn shown(made: BrokerCertificate) -> Broker {
-    let (year, month, day) = made.until;
+fn shown(created: BrokerCertificate) -> Broker {
+    let (year, month, day) = created.until;
     Broker {
-        id: made.name.broker.0,
-        name: made.name.to_string(),
-        certificate: made.certificate,
-        key: made.key,
+        id: created.name.broker.0,
+        name: created.name.to_string(),
+        certificate: created.certificate,
+        key: created.key,
         until: format!("{year:04}-{month:02}-{day:02}"),
     }
 }
 
-fn text(made: &CertificateReport, joins: VoterChoice) -> String {
+fn text(created: &CertificateReport, joins: VoterChoice) -> String {
     let mut rows = vec![
         ["BROKER", "CERTIFICATE", "KEY", "UNTIL"]
             .map(String::from)
             .to_vec(),
     ];
-    rows.extend(made.brokers.iter().map(|broker| {
+    rows.extend(created.brokers.iter().map(|broker| {
         let (certificate, key) = (broker.certificate.display(), broker.key.display());
         vec![
             broker.id.to_string(),
@@ -233,8 +233,8 @@ fn text(made: &CertificateReport, joins: VoterChoice) -> String {
             broker.until.clone(),
         ]
     }));
-    let (voters, whose) = (&made.voters, joins.explanation());
-    let settings = made.brokers.first().map_or_else(String::new, |first| {
+    let (voters, whose) = (&created.voters, joins.explanation());
+    let settings = created.brokers.first().map_or_else(String::new, |first| {
         format!(
             "\nSettings for broker {} (the other brokers are similar):\n\
              \x20 node.id = {}\n\
@@ -245,20 +245,20 @@ fn text(made: &CertificateReport, joins: VoterChoice) -> String {
              \x20 tls.ca.file = \"{}\"\n",
             first.id,
             first.id,
-            made.cluster_id,
+            created.cluster_id,
             voters,
             first.certificate.display(),
             first.key.display(),
-            made.authority.certificate.display(),
+            created.authority.certificate.display(),
         )
     });
     format!(
         "cluster {}\n{}\nThe CA certificate is {}. Store its key {} separately: brokers do not \
          need it, and anyone who has it can issue broker certificates.\n{settings}",
-        made.cluster_id,
+        created.cluster_id,
         table(&rows),
-        made.authority.certificate.display(),
-        made.authority.key.display(),
+        created.authority.certificate.display(),
+        created.authority.key.display(),
     )
 }
 

@@ -94,7 +94,7 @@ pub(super) struct Fingerprint([u8; 32]);
 
 impl BrokerOptions {
     /// Records where the broker address came from, for error messages.
-    pub(super) fn learn_sources(&mut self, matches: &ArgMatches) {
+    pub(super) fn record_sources(&mut self, matches: &ArgMatches) {
         self.source = match matches.value_source("broker") {
             Some(ValueSource::EnvVariable) => Source::Environment,
             Some(ValueSource::CommandLine) => Source::Option,
@@ -275,11 +275,11 @@ pub(super) fn failure(error: &ClientError) -> Failure {
             "; check --broker, and --ca or --fingerprint",
         ),
         ClientError::Broker { code, message } if is_anonymous_denial(*code, message) => (
-            Exit::Refused,
+            Exit::Rejected,
             "; authenticate with --credentials, MILLRACE_CREDENTIALS, or MILLRACE_USER and \
              MILLRACE_PASSWORD",
         ),
-        ClientError::Broker { code, .. } | ClientError::Refused { code, .. } => refusal(*code),
+        ClientError::Broker { code, .. } | ClientError::Refused { code, .. } => rejection(*code),
         ClientError::Options { .. } => (Exit::Usage, ""),
         _ => (Exit::Other, ""),
     };
@@ -314,10 +314,10 @@ pub(super) async fn retry_while_unreachable<T>(
 
 /// Returns whether an anonymous client was denied access.
 fn is_anonymous_denial(code: ErrorCode, message: &str) -> bool {
-    is_about_rights(code) && message.starts_with("User:ANONYMOUS ")
+    is_about_permissions(code) && message.starts_with("User:ANONYMOUS ")
 }
 
-pub(super) fn is_about_rights(code: ErrorCode) -> bool {
+pub(super) fn is_about_permissions(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::TopicAuthorizationFailed
@@ -327,14 +327,14 @@ pub(super) fn is_about_rights(code: ErrorCode) -> bool {
     )
 }
 
-fn refusal(code: ErrorCode) -> (Exit, &'static str) {
+fn rejection(code: ErrorCode) -> (Exit, &'static str) {
     match code {
         ErrorCode::ResourceNotFound => (
             Exit::NotFound,
             "; `millctl user list` shows the existing users",
         ),
-        code if is_about_rights(code) => (
-            Exit::Refused,
+        code if is_about_permissions(code) => (
+            Exit::Rejected,
             "; `millctl acl explain USER OPERATION RESOURCE` shows how to grant access",
         ),
         ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => (
@@ -346,17 +346,17 @@ fn refusal(code: ErrorCode) -> (Exit, &'static str) {
             "; `millctl offsets TOPIC` shows the offsets that exist",
         ),
         // The message already describes the disk problem.
-        ErrorCode::KafkaStorageError => (Exit::Refused, ""),
+        ErrorCode::KafkaStorageError => (Exit::Rejected, ""),
         ErrorCode::GroupIdNotFound => (
             Exit::NotFound,
             "; `millctl group list` shows the existing groups",
         ),
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => (
-            Exit::Refused,
+            Exit::Rejected,
             "; stop its members first (`millctl group describe GROUP --members` lists them)",
         ),
-        code if code.is_retriable() => (Exit::Refused, "; a retry may succeed"),
-        _ => (Exit::Refused, ""),
+        code if code.is_retriable() => (Exit::Rejected, "; a retry may succeed"),
+        _ => (Exit::Rejected, ""),
     }
 }
 
@@ -451,9 +451,9 @@ mod tests {
             (broker(ErrorCode::UnknownTopicOrPartition), Exit::NotFound),
             (broker(ErrorCode::OffsetOutOfRange), Exit::NotFound),
             (broker(ErrorCode::GroupIdNotFound), Exit::NotFound),
-            (broker(ErrorCode::NonEmptyGroup), Exit::Refused),
-            (broker(ErrorCode::TopicAlreadyExists), Exit::Refused),
-            (broker(ErrorCode::KafkaStorageError), Exit::Refused),
+            (broker(ErrorCode::NonEmptyGroup), Exit::Rejected),
+            (broker(ErrorCode::TopicAlreadyExists), Exit::Rejected),
+            (broker(ErrorCode::KafkaStorageError), Exit::Rejected),
             (
                 ClientError::TimedOut {
                     what: "x",

@@ -54,7 +54,7 @@ fn escaped(text: &str) -> String {
 
 pub(super) async fn run(
     client: &Client,
-    wanted: &ConsoleLink,
+    requested: &ConsoleLink,
     output: &Output,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
@@ -88,7 +88,7 @@ pub(super) async fn run(
         true => format!("{host}:{}", address.port()),
         false => address.to_string(),
     };
-    let page = wanted.page.as_ref().map_or("", |Page(page)| page);
+    let page = requested.page.as_ref().map_or("", |Page(page)| page);
     let link = Link {
         link: format!("{scheme}://{address}/ui/{page}"),
     };

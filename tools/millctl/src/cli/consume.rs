@@ -253,7 +253,7 @@ async fn print_records(
     let interrupt = Interrupt::listen();
     let mut left = count;
     let mut records = Vec::new();
-    while left > 0 && !interrupt.is_pressed() {
+    while left > 0 && !interrupt.is_received() {
         let max = usize::try_from(left).unwrap_or(usize::MAX);
         if matches!(source, Source::Member(_)) {
             // Write first, because requesting more records marks these as processed.

@@ -111,11 +111,11 @@ impl Decoder {
             }
             Err(error) => {
                 self.undecoded += 1;
-                let why = format!("schema {}: {error}", schema.id);
-                if self.warnings.len() < MAX_WARNINGS && self.warnings.insert(why.clone()) {
+                let reason = format!("schema {}: {error}", schema.id);
+                if self.warnings.len() < MAX_WARNINGS && self.warnings.insert(reason.clone()) {
                     let (part, partition, offset) = (part.name(), record.partition, record.offset);
                     note(&format!(
-                        "warning: the {part} at {topic}/{partition}@{offset} is printed as bytes; {why}"
+                        "warning: the {part} at {topic}/{partition}@{offset} is printed as bytes; {reason}"
                     ));
                 }
                 schema.error = Some(error.to_string());

@@ -137,7 +137,7 @@ impl<R: Read> TextReader<R> {
         let mut raw = Vec::new();
         loop {
             let is_end = read_some(&mut self.source, &mut raw)? == 0;
-            let Some((form, mark_len)) = recognise(encoding, &raw, is_end) else {
+            let Some((form, mark_len)) = detect(encoding, &raw, is_end) else {
                 continue;
             };
             self.form = form;
@@ -213,7 +213,7 @@ fn read_some(source: &mut impl Read, into: &mut Vec<u8>) -> io::Result<usize> {
 }
 
 /// Returns the encoding and the length of its byte order mark, or `None` if more bytes are needed.
-fn recognise(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(Form, usize)> {
+fn detect(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(Form, usize)> {
     const UTF_8: &[u8] = b"\xef\xbb\xbf";
     const LITTLE: &[u8] = b"\xff\xfe";
     const BIG: &[u8] = b"\xfe\xff";

@@ -17,8 +17,8 @@ pub enum Exit {
     NotFound = 3,
     /// The broker was unreachable, timed out or is not trusted.
     Connection = 4,
-    /// The broker refused the request.
-    Refused = 5,
+    /// The broker rejected the request.
+    Rejected = 5,
     /// A verification found damage or a difference, or a repair left damage.
     Damage = 6,
     /// Interrupted with Ctrl-C or SIGTERM.
@@ -115,7 +115,7 @@ mod tests {
             Exit::Usage,
             Exit::NotFound,
             Exit::Connection,
-            Exit::Refused,
+            Exit::Rejected,
             Exit::Damage,
             Exit::Interrupted,
             Exit::Pipe,

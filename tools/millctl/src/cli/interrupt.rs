@@ -41,13 +41,13 @@ impl Interrupt {
     }
 
     /// Returns whether a signal was received.
-    pub(super) fn is_pressed(&self) -> bool {
+    pub(super) fn is_received(&self) -> bool {
         self.pressed.load(Ordering::Relaxed)
     }
 
     /// Waits until a signal has been received. Supports only one waiter.
     pub(super) async fn pressed(&self) {
-        while !self.is_pressed() {
+        while !self.is_received() {
             self.wake.notified().await;
         }
     }

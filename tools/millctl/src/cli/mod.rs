@@ -175,7 +175,7 @@ fn parse(arguments: &[OsString]) -> Result<Millctl, clap::Error> {
     let read = |arguments: &[OsString]| {
         let matches = Millctl::command().try_get_matches_from(arguments)?;
         let mut millctl = Millctl::from_arg_matches(&matches)?;
-        millctl.broker.learn_sources(&matches);
+        millctl.broker.record_sources(&matches);
         Ok(millctl)
     };
     let error: clap::Error = match read(arguments) {
@@ -266,9 +266,9 @@ async fn run_command(client: &Client, command: Command, output: &Output) -> Resu
         Command::Metrics => metrics::run(client, output).await,
         Command::Hist(hist) => hist::hist(client, &hist, output).await,
         Command::Slow(slow) => hist::slow(client, &slow, output).await,
-        Command::Connections(wanted) => connections::run(client, &wanted, output).await,
-        Command::Clients(wanted) => clients::run(client, &wanted, output).await,
-        Command::ConsoleLink(wanted) => console_link::run(client, &wanted, output).await,
+        Command::Connections(requested) => connections::run(client, &requested, output).await,
+        Command::Clients(requested) => clients::run(client, &requested, output).await,
+        Command::ConsoleLink(requested) => console_link::run(client, &requested, output).await,
         Command::Top(_) | Command::Support(_) => {
             unreachable!("the command opens its own connection")
         }

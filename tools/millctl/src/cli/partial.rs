@@ -2,11 +2,11 @@
 
 use millrace_client::{Client, ClientError};
 
-use super::connect::is_about_rights;
+use super::connect::is_about_permissions;
 use super::output::note;
 
 /// A request that succeeds only for a user who may see everything.
-const FOR_ALL_SEERS: &str = "/troubles?format=json&limit=1";
+const FULL_ACCESS_PROBE: &str = "/troubles?format=json&limit=1";
 
 /// Prints a note if the listing may be incomplete.
 pub(super) async fn hint(client: &Client, is_empty: bool) {
@@ -19,9 +19,9 @@ pub(super) async fn hint(client: &Client, is_empty: bool) {
         }
         return;
     }
-    let response = client.observe(FOR_ALL_SEERS).await;
+    let response = client.observe(FULL_ACCESS_PROBE).await;
     if let Err(ClientError::Broker { code, .. } | ClientError::Refused { code, .. }) = response
-        && is_about_rights(code)
+        && is_about_permissions(code)
     {
         note(
             "showing only what anonymous clients may see; authenticate with --credentials, \

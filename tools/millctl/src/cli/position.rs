@@ -21,8 +21,8 @@ pub(super) fn parse_from(text: &str) -> Result<OffsetSpec, String> {
     let is_time = |text: &str| text.chars().any(|c| c.is_ascii_alphanumeric());
     match parse_timestamp(text) {
         Ok(time) => Ok(OffsetSpec::Timestamp(time)),
-        Err(why) if is_time(text) => Err(format!(
-            "{why}; earliest, latest and offsets are also accepted"
+        Err(reason) if is_time(text) => Err(format!(
+            "{reason}; earliest, latest and offsets are also accepted"
         )),
         _ => Err(format!(
             "'{text}' is not earliest, latest, an offset, or a time such as '2 hours ago' or \

@@ -138,7 +138,7 @@ pub(super) async fn run(
         if after.is_some() && ms.unsigned_abs() > max_ms {
             let message =
                 format!("the delay exceeds the topic's delivery.delay.max.ms of {max_ms}");
-            return Err(Failure::new(Exit::Refused, message));
+            return Err(Failure::new(Exit::Rejected, message));
         }
         produce
             .headers
@@ -420,7 +420,7 @@ fn line_failure(error: &LineError, max_line_len: usize) -> Failure {
             Failure::new(Exit::Other, format!("cannot read standard input: {error}"))
         }
         LineError::TooLong { line } => Failure::new(
-            Exit::Refused,
+            Exit::Rejected,
             format!(
                 "line {line} is longer than the topic's max.message.bytes, {max_line_len}; \
                  `millctl topic alter` can raise the limit"

@@ -88,12 +88,12 @@ pub(super) async fn run(
     let version = format!("millctl {}\n", env!("CARGO_PKG_VERSION"));
     match broker.connect().await {
         Ok(client) => {
-            let result = of_cluster(&client, broker, &mut parts).await;
+            let result = collect_cluster(&client, broker, &mut parts).await;
             client.close().await;
             let (versions, targets) = result;
             parts.add("version.txt", Ok((version + &versions).into_bytes()));
             for target in &targets {
-                of_broker(target, broker, &mut parts).await;
+                collect_broker(target, broker, &mut parts).await;
             }
         }
         Err(failure) => {
@@ -103,7 +103,7 @@ pub(super) async fn run(
                 folder: "broker".to_owned(),
                 address: broker.named().to_owned(),
             };
-            of_machine(&target, &mut parts).await;
+            collect_machine(&target, &mut parts).await;
         }
     }
     if let Some(log) = &support.log {
@@ -142,7 +142,7 @@ fn file_name() -> PathBuf {
 
 /// Collects the cluster-wide parts. Returns the responding broker's version and the brokers to
 /// query.
-async fn of_cluster(
+async fn collect_cluster(
     client: &Client,
     broker: &BrokerOptions,
     parts: &mut Parts,
@@ -184,30 +184,30 @@ async fn of_cluster(
     (versions, targets)
 }
 
-async fn of_broker(target: &Target, broker: &BrokerOptions, parts: &mut Parts) {
+async fn collect_broker(target: &Target, broker: &BrokerOptions, parts: &mut Parts) {
     for (name, command) in OF_BROKER {
         let path = format!("{}/{name}", target.folder);
-        let made = millctl(&target.address, broker, command);
-        let is_away = made.is_err() && name == OF_BROKER[0].0;
-        parts.add(&path, made);
+        let created = millctl(&target.address, broker, command);
+        let is_away = created.is_err() && name == OF_BROKER[0].0;
+        parts.add(&path, created);
         if is_away {
             // The remaining commands would time out too.
             break;
         }
     }
-    of_machine(target, parts).await;
+    collect_machine(target, parts).await;
 }
 
 /// Collects the parts that are available on this machine for a local broker.
-async fn of_machine(target: &Target, parts: &mut Parts) {
+async fn collect_machine(target: &Target, parts: &mut Parts) {
     let addresses = broker_addresses(&target.address).await.unwrap_or_default();
     let process = addresses.into_iter().find_map(own_broker_process);
     let files = match process {
         Some(process) => of_process(process),
         None => without_process(),
     };
-    for (name, made) in files {
-        parts.add(&format!("{}/{name}", target.folder), made);
+    for (name, created) in files {
+        parts.add(&format!("{}/{name}", target.folder), created);
     }
 }
 

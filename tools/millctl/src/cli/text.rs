@@ -2,7 +2,7 @@
 //! mistakes with their line numbers.
 
 use bytes::Bytes;
-use millrace_console::sentences::counted;
+use millrace_console::summaries::counted;
 
 use super::exit::{Exit, Failure};
 use super::lines::{Block, text_of};

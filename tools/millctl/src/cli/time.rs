@@ -17,7 +17,7 @@ const DAY_SECONDS: i64 = 86_400;
 const SECONDS_OF_TODAY: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// The maximum timeout: one day.
-const LONGEST: Duration = Duration::from_secs(86_400);
+const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Parses a time: `1730000000000`, `2026-11-22T13:29:15Z`, `2026-11-22T14:29:15.250+01:00` or
 /// `2 hours ago`.
@@ -84,7 +84,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
     let time = spelling::period(&with_unit).ok_or_else(|| {
         format!("'{text}' is not a valid duration; use seconds, or a unit as in 500ms, 30s or 5m")
     })?;
-    match time >= Duration::from_millis(1) && time <= LONGEST {
+    match time >= Duration::from_millis(1) && time <= MAX_TIMEOUT {
         true => Ok(time),
         false => Err("expected a duration from 1ms to 1d".to_owned()),
     }
@@ -95,7 +95,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// A message that describes the problem.
 pub fn parse_milliseconds(text: &str) -> Result<Duration, String> {
-    spelling::period(text).filter(|time| *time <= LONGEST).ok_or_else(|| {
+    spelling::period(text).filter(|time| *time <= MAX_TIMEOUT).ok_or_else(|| {
         format!("'{text}' is not a duration of at most one day; use milliseconds, or a unit as in 500ms or 5s")
     })
 }

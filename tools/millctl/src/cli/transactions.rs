@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::{Client, ClientError};
-use millrace_latency::words::{age, utc, visible};
+use millrace_latency::display::{age, utc, visible};
 use millrace_latency::{HeldBackDocument, HeldBackEntry};
 use millrace_model::ErrorCode;
 use millrace_wire::{TopicPartitions, TransactionInfo};
@@ -20,7 +20,7 @@ use super::time::now_ms;
 const SHOWN: usize = 60;
 
 /// Timeout for a broker's report on its blocked partitions.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TransactionsCommand {
@@ -237,10 +237,10 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
         let late = |_| {
             Err(ClientError::TimedOut {
                 what: "the request",
-                after: ANSWER_TIMEOUT,
+                after: RESPONSE_TIMEOUT,
             })
         };
-        let response = tokio::time::timeout(ANSWER_TIMEOUT, pending).await;
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, pending).await;
         let response = response.unwrap_or_else(late).map_err(|error| {
             let Failure { exit, message } = failure(&error);
             let message = format!("broker {} returned an error: {message}", broker.id);

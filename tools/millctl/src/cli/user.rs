@@ -105,7 +105,7 @@ pub(super) async fn run(
             let new = NewPassword::of(&name, &password)?;
             let is_first = client.users().await.is_ok_and(|users| users.is_empty());
             let created = client.create_user(&name, new.stored()?, admin).await;
-            new.hand_out(created, output)?;
+            new.output_password(created, output)?;
             print_consequences(client, &name, is_first).await;
             Ok(())
         }
@@ -114,7 +114,7 @@ pub(super) async fn run(
         UserCommand::Password { name, password } => {
             let new = NewPassword::of(&name, &password)?;
             let changed = client.change_password(&name, new.stored()?).await;
-            new.hand_out(changed, output)
+            new.output_password(changed, output)
         }
         UserCommand::Reset { .. } => unreachable!("needs no broker"),
     }
@@ -222,7 +222,7 @@ pub(super) fn reset(
         let text = format!("cannot write {}: {error}", file.display());
         Failure::new(Exit::Other, text)
     })?;
-    new.hand_out(Ok(()), output)?;
+    new.output_password(Ok(()), output)?;
     note("the reset takes effect when the broker starts");
     Ok(())
 }
@@ -326,7 +326,11 @@ impl<'a> NewPassword<'a> {
 
     /// Saves or prints the password once the change has succeeded. A password that the user
     /// supplied is never printed.
-    fn hand_out(self, done: Result<(), ClientError>, output: &Output) -> Result<(), Failure> {
+    fn output_password(
+        self,
+        done: Result<(), ClientError>,
+        output: &Output,
+    ) -> Result<(), Failure> {
         #[derive(Serialize)]
         struct PasswordReport<'a> {
             user: &'a str,

@@ -26,7 +26,7 @@ use rcgen::{
 
 const CLUSTER_ID: &str = "cluster-id";
 const AUTHORITY: &str = "ca.pem";
-const AUTHORITY_KEY: &str = "ca-key.pem";
+const CA_KEY: &str = "ca-key.pem";
 const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 
@@ -39,7 +39,7 @@ const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Validity of the CA in days, long enough for a cluster's lifetime. To replace the CA, give the
 /// brokers a file with both the old and the new certificate.
-const AUTHORITY_DAYS: u64 = 20 * 365;
+const CA_DAYS: u64 = 20 * 365;
 
 /// Time by which certificates are backdated to allow for clock skew.
 const SLACK: Duration = Duration::from_secs(24 * 3600);
@@ -87,7 +87,7 @@ impl From<rcgen::Error> for CertificateError {
 }
 
 /// A cluster's certificate authority, stored in a directory.
-pub struct Authority {
+pub struct CertificateAuthority {
     dir: PathBuf,
     cluster: ClusterId,
     issuer: Issuer<'static, KeyPair>,
@@ -108,18 +108,18 @@ pub struct BrokerCertificate {
 
 /// The parameters of a broker's certificate.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct CertificateSpec {
     /// Additional names and addresses of the broker's host.
     pub hosts: Vec<String>,
     /// The validity in days.
     pub days: u64,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Returns whether `dir` contains a CA.
     #[must_use]
     pub fn exists(dir: &Path) -> bool {
-        dir.join(AUTHORITY_KEY).exists()
+        dir.join(CA_KEY).exists()
     }
 
     /// Opens the CA in `dir`, creating both if necessary. `cluster` is the expected cluster ID; if
@@ -130,7 +130,7 @@ impl Authority {
     pub fn open(dir: &Path, cluster: Option<ClusterId>) -> Result<Self, CertificateError> {
         match Self::exists(dir) {
             true => Self::load(dir, cluster),
-            false => Self::make(dir, cluster.unwrap_or_else(draw_cluster)),
+            false => Self::create(dir, cluster.unwrap_or_else(draw_cluster)),
         }
     }
 
@@ -149,7 +149,7 @@ impl Authority {
     /// Returns the path of the CA key.
     #[must_use]
     pub fn key_file(&self) -> PathBuf {
-        self.dir.join(AUTHORITY_KEY)
+        self.dir.join(CA_KEY)
     }
 
     /// Creates the key and certificate of a broker that has none.
@@ -159,13 +159,13 @@ impl Authority {
     pub fn issue(
         &self,
         broker: BrokerId,
-        terms: &Terms,
+        terms: &CertificateSpec,
     ) -> Result<BrokerCertificate, CertificateError> {
         self.expect_none([broker])?;
         let files = self.files(broker);
         let pair = KeyPair::generate()?;
         let (certificate, until) = self.sign(files.name, &pair, terms)?;
-        make_dir(files.key.parent().unwrap_or(&self.dir))?;
+        create_private_dir(files.key.parent().unwrap_or(&self.dir))?;
         write_new(&files.key, &pair.serialize_pem(), SECRET)?;
         write_new(&files.certificate, &certificate.pem(), PUBLIC)?;
         Ok(BrokerCertificate { until, ..files })
@@ -178,7 +178,7 @@ impl Authority {
     pub fn renew(
         &self,
         broker: BrokerId,
-        terms: &Terms,
+        terms: &CertificateSpec,
     ) -> Result<BrokerCertificate, CertificateError> {
         let files = self.files(broker);
         if !files.key.exists() {
@@ -230,50 +230,47 @@ impl Authority {
         }
     }
 
-    fn make(dir: &Path, cluster: ClusterId) -> Result<Self, CertificateError> {
+    fn create(dir: &Path, cluster: ClusterId) -> Result<Self, CertificateError> {
         let certificate = dir.join(AUTHORITY);
         if certificate.exists() {
             return Err(CertificateError::Unfit(format!(
-                "{} exists without its key {AUTHORITY_KEY}: restore the key, or use another --dir",
+                "{} exists without its key {CA_KEY}: restore the key, or use another --dir",
                 certificate.display()
             )));
         }
-        make_dir(dir)?;
+        create_private_dir(dir)?;
         let pair = KeyPair::generate()?;
-        let made = authority_params(cluster).self_signed(&pair)?;
+        let created = ca_params(cluster).self_signed(&pair)?;
         let id = dir.join(CLUSTER_ID);
         remove_left_over(&id)?;
         write_new(&id, &format!("{cluster}\n"), PUBLIC)?;
-        write_new(&certificate, &made.pem(), PUBLIC)?;
+        write_new(&certificate, &created.pem(), PUBLIC)?;
         // Write the key last, because its presence marks the CA as complete.
-        write_new(&dir.join(AUTHORITY_KEY), &pair.serialize_pem(), SECRET)?;
+        write_new(&dir.join(CA_KEY), &pair.serialize_pem(), SECRET)?;
         Ok(Self {
             dir: dir.to_owned(),
             cluster,
-            issuer: Issuer::new(authority_params(cluster), pair),
+            issuer: Issuer::new(ca_params(cluster), pair),
         })
     }
 
-    fn load(dir: &Path, wanted: Option<ClusterId>) -> Result<Self, CertificateError> {
+    fn load(dir: &Path, expected: Option<ClusterId>) -> Result<Self, CertificateError> {
         let id = dir.join(CLUSTER_ID);
         let text = fs::read_to_string(&id).map_err(io_error(&id))?;
         let cluster: ClusterId = text
             .trim()
             .parse()
             .map_err(|error| CertificateError::Unfit(format!("{}: {error}", id.display())))?;
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != cluster) {
+        if let Some(expected) = expected.filter(|expected| *expected != cluster) {
             return Err(CertificateError::Unfit(format!(
-                "{} has the certificates of cluster {cluster}, not of {wanted}; use another --dir",
+                "{} has the certificates of cluster {cluster}, not of {expected}; use another --dir",
                 dir.display()
             )));
         }
         Ok(Self {
             dir: dir.to_owned(),
             cluster,
-            issuer: Issuer::new(
-                authority_params(cluster),
-                read_key(&dir.join(AUTHORITY_KEY))?,
-            ),
+            issuer: Issuer::new(ca_params(cluster), read_key(&dir.join(CA_KEY))?),
         })
     }
 
@@ -281,7 +278,7 @@ impl Authority {
         &self,
         name: PeerName,
         pair: &KeyPair,
-        terms: &Terms,
+        terms: &CertificateSpec,
     ) -> Result<(Certificate, (i32, u8, u8)), CertificateError> {
         let local = LOCAL_NAMES.map(str::to_owned);
         let mut names = vec![name.to_string()];
@@ -315,13 +312,13 @@ impl Authority {
 
 /// Returns the parameters of the CA certificate. Apart from the dates, they depend only on the
 /// cluster ID, so that the key alone is enough to sign later.
-fn authority_params(cluster: ClusterId) -> CertificateParams {
+fn ca_params(cluster: ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
     let subject = format!("Millrace cluster {cluster}");
     params.distinguished_name.push(DnType::CommonName, subject);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut params, AUTHORITY_DAYS);
+    set_validity(&mut params, CA_DAYS);
     params
 }
 
@@ -349,7 +346,7 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> CertificateError + use<> {
 }
 
 /// Creates a directory and its parents, accessible only to the owner.
-fn make_dir(path: &Path) -> Result<(), CertificateError> {
+fn create_private_dir(path: &Path) -> Result<(), CertificateError> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(path).map_err(io_error(path))
@@ -398,8 +395,8 @@ mod tests {
 
     const ONE: BrokerId = BrokerId(1);
 
-    fn terms() -> Terms {
-        Terms {
+    fn terms() -> CertificateSpec {
+        CertificateSpec {
             hosts: vec![
                 "broker-1.example.com".into(),
                 "10.0.0.1".into(),
@@ -418,27 +415,24 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("certs");
         let cluster = ClusterId([0xc1; 16]);
-        let authority = Authority::open(&dir, Some(cluster)).unwrap();
-        let broker = authority.issue(ONE, &terms()).unwrap();
-        assert_eq!(
-            (mode(&authority.key_file()), mode(&broker.key)),
-            (0o600, 0o600)
-        );
+        let ca = CertificateAuthority::open(&dir, Some(cluster)).unwrap();
+        let broker = ca.issue(ONE, &terms()).unwrap();
+        assert_eq!((mode(&ca.key_file()), mode(&broker.key)), (0o600, 0o600));
         assert_eq!(mode(&broker.certificate), 0o644);
         let key = fs::read_to_string(&broker.key).unwrap();
 
-        let again = Authority::open(&dir, None).unwrap();
+        let again = CertificateAuthority::open(&dir, None).unwrap();
         assert_eq!(again.cluster(), cluster);
-        let refused = again.issue(ONE, &terms()).unwrap_err();
+        let rejected = again.issue(ONE, &terms()).unwrap_err();
         assert!(
-            matches!(&refused, CertificateError::Exists(path) if *path == broker.key),
-            "{refused}"
+            matches!(&rejected, CertificateError::Exists(path) if *path == broker.key),
+            "{rejected}"
         );
         assert!(
             again.issue(BrokerId(4), &terms()).is_ok(),
             "a broker is added later"
         );
-        let other = Authority::open(&dir, Some(ClusterId([2; 16])));
+        let other = CertificateAuthority::open(&dir, Some(ClusterId([2; 16])));
         assert!(matches!(other, Err(CertificateError::Unfit(_))));
 
         let before = fs::read_to_string(&broker.certificate).unwrap();
@@ -461,24 +455,26 @@ mod tests {
     #[test]
     fn a_ca_without_its_key_cannot_sign() {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::open(dir.path(), None).unwrap();
-        fs::remove_file(authority.key_file()).unwrap();
-        let error = Authority::open(dir.path(), None).map(drop).unwrap_err();
+        let ca = CertificateAuthority::open(dir.path(), None).unwrap();
+        fs::remove_file(ca.key_file()).unwrap();
+        let error = CertificateAuthority::open(dir.path(), None)
+            .map(drop)
+            .unwrap_err();
         assert!(error.to_string().contains("without its key"), "{error}");
     }
 
     #[test]
     fn a_host_cannot_use_a_broker_name() {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::open(dir.path(), None).unwrap();
+        let ca = CertificateAuthority::open(dir.path(), None).unwrap();
         let name = PeerName {
             broker: BrokerId(2),
-            cluster: authority.cluster(),
+            cluster: ca.cluster(),
         };
-        let terms = Terms {
+        let terms = CertificateSpec {
             hosts: vec![name.to_string()],
             days: 1,
         };
-        assert!(authority.issue(ONE, &terms).is_err());
+        assert!(ca.issue(ONE, &terms).is_err());
     }
 }

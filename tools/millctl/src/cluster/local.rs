@@ -20,7 +20,9 @@ use std::path::{Path, PathBuf};
 use millrace_model::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::certificates::{Authority, BrokerCertificate, CertificateError, Terms};
+use super::certificates::{
+    BrokerCertificate, CertificateAuthority, CertificateError, CertificateSpec,
+};
 
 /// Maximum number of brokers in a local cluster. More than a dozen only compete for the machine.
 pub const MAX_NODES: u32 = 31;
@@ -42,7 +44,7 @@ const CERTIFICATE_DAYS: u64 = 10 * 365;
 const STATE: &str = "cluster.json";
 
 /// The default ports of clients for QUIC, Kafka and HTTP.
-const USUAL: (u16, u16, u16) = (millrace_wire::DEFAULT_PORT, 9092, 9645);
+const DEFAULT_PORTS: (u16, u16, u16) = (millrace_wire::DEFAULT_PORT, 9092, 9645);
 
 /// The way in which a new cluster's ports are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +87,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// An I/O error, or the existing cluster has a different number of brokers.
-    pub fn open_or_make(
+    pub fn open_or_create(
         dir: &Path,
         nodes: Option<NonZeroU32>,
         racks: &[String],
@@ -93,7 +95,7 @@ impl LocalCluster {
     ) -> io::Result<Self> {
         let dir = std::path::absolute(dir)?;
         if !dir.join(STATE).exists() {
-            return Self::make(dir, nodes.unwrap_or(DEFAULT_NODES).get(), racks, ports);
+            return Self::create(dir, nodes.unwrap_or(DEFAULT_NODES).get(), racks, ports);
         }
         let cluster = Self::open(&dir)?;
         let there = cluster.nodes().len();
@@ -143,22 +145,22 @@ impl LocalCluster {
         self.node_dir(id).join("millrace.toml")
     }
 
-    fn make(dir: PathBuf, count: u32, racks: &[String], ports: Ports) -> io::Result<Self> {
+    fn create(dir: PathBuf, count: u32, racks: &[String], ports: Ports) -> io::Result<Self> {
         let certs = dir.join("certs");
-        let authority = Authority::open(&certs, None).map_err(io::Error::other)?;
+        let ca = CertificateAuthority::open(&certs, None).map_err(io::Error::other)?;
         let cluster = Self {
             state: State {
-                cluster_id: authority.cluster().to_string(),
+                cluster_id: ca.cluster().to_string(),
                 nodes: choose_ports(count, ports)?,
             },
             dir,
         };
         for (at, node) in cluster.nodes().iter().enumerate() {
             let rack = at.checked_rem(racks.len()).map(|at| racks[at].as_str());
-            let files = certificate(&authority, node.id).map_err(io::Error::other)?;
+            let files = certificate(&ca, node.id).map_err(io::Error::other)?;
             let path = cluster.config_file(node.id);
             fs::create_dir_all(cluster.node_dir(node.id))?;
-            let text = cluster.settings(node, rack, &authority, &files);
+            let text = cluster.settings(node, rack, &ca, &files);
             fs::write(&path, text).map_err(|error| explained(&path, error))?;
         }
         // Write the state atomically and last, so that an interrupted creation starts over.
@@ -177,7 +179,7 @@ impl LocalCluster {
         &self,
         node: &Node,
         rack: Option<&str>,
-        authority: &Authority,
+        ca: &CertificateAuthority,
         files: &BrokerCertificate,
     ) -> String {
         let nodes = self.nodes();
@@ -200,7 +202,7 @@ impl LocalCluster {
             ("controller.quorum.voters", quoted(&voters.join(","))),
             ("tls.certificate.file", path(&files.certificate)),
             ("tls.key.file", path(&files.key)),
-            ("tls.ca.file", path(&authority.file())),
+            ("tls.ca.file", path(&ca.file())),
             ("default.replication.factor", nodes.len().min(3).to_string()),
             (
                 "min.insync.replicas",
@@ -221,13 +223,13 @@ impl LocalCluster {
 }
 
 /// Issues a broker's certificate, or renews it if an interrupted creation left a key.
-fn certificate(authority: &Authority, id: u32) -> Result<BrokerCertificate, CertificateError> {
-    let terms = Terms {
+fn certificate(ca: &CertificateAuthority, id: u32) -> Result<BrokerCertificate, CertificateError> {
+    let terms = CertificateSpec {
         hosts: Vec::new(),
         days: CERTIFICATE_DAYS,
     };
-    match authority.issue(BrokerId(id), &terms) {
-        Err(CertificateError::Exists(_)) => authority.renew(BrokerId(id), &terms),
+    match ca.issue(BrokerId(id), &terms) {
+        Err(CertificateError::Exists(_)) => ca.renew(BrokerId(id), &terms),
         outcome => outcome,
     }
 }
@@ -258,7 +260,7 @@ fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
     let udp = |addr| UdpSocket::bind(addr).map(ReservedPort::Udp);
     let mut nodes = Vec::new();
     if ports == Ports::Usual {
-        let (quic, kafka, http) = USUAL;
+        let (quic, kafka, http) = DEFAULT_PORTS;
         for held in [udp(local(quic)), tcp(local(kafka)), tcp(local(http))] {
             let taken =
                 |error| io::Error::other(format!("one of the default ports is in use: {error}"));
@@ -298,19 +300,19 @@ mod tests {
         let dir = dir.path().join("a \"quoted\" place");
         let three = NonZeroU32::new(3);
         let racks = ["a".to_owned(), "b".to_owned()];
-        let made = LocalCluster::open_or_make(&dir, three, &racks, Ports::Free).unwrap();
-        assert_eq!(made.nodes().len(), 3);
-        let settings = fs::read_to_string(made.config_file(2)).unwrap();
+        let created = LocalCluster::open_or_create(&dir, three, &racks, Ports::Free).unwrap();
+        assert_eq!(created.nodes().len(), 3);
+        let settings = fs::read_to_string(created.config_file(2)).unwrap();
         assert!(settings.contains("node.id = 2\n"), "{settings}");
         assert!(settings.contains("a \\\"quoted\\\" place"), "{settings}");
         assert!(settings.contains("min.insync.replicas = 2\n"), "{settings}");
         assert!(settings.contains("broker.rack = \"b\"\n"), "{settings}");
-        let third = fs::read_to_string(made.config_file(3)).unwrap();
+        let third = fs::read_to_string(created.config_file(3)).unwrap();
         assert!(third.contains("broker.rack = \"a\"\n"), "{third}");
-        let again = LocalCluster::open_or_make(&dir, None, &[], Ports::Free).unwrap();
-        assert_eq!((again.id(), again.nodes()), (made.id(), made.nodes()));
+        let again = LocalCluster::open_or_create(&dir, None, &[], Ports::Free).unwrap();
+        assert_eq!((again.id(), again.nodes()), (created.id(), created.nodes()));
         let other =
-            LocalCluster::open_or_make(&dir, NonZeroU32::new(5), &[], Ports::Free).unwrap_err();
+            LocalCluster::open_or_create(&dir, NonZeroU32::new(5), &[], Ports::Free).unwrap_err();
         assert!(other.to_string().contains("3 brokers"), "{other}");
     }
 
@@ -318,11 +320,11 @@ mod tests {
     fn an_interrupted_setup_is_restarted() {
         let dir = tempfile::tempdir().unwrap();
         let one = NonZeroU32::new(1);
-        let made = LocalCluster::open_or_make(dir.path(), one, &[], Ports::Free).unwrap();
+        let created = LocalCluster::open_or_create(dir.path(), one, &[], Ports::Free).unwrap();
         fs::remove_file(dir.path().join(STATE)).unwrap();
         let again =
-            LocalCluster::open_or_make(dir.path(), NonZeroU32::new(2), &[], Ports::Free).unwrap();
-        assert_eq!(again.id(), made.id());
+            LocalCluster::open_or_create(dir.path(), NonZeroU32::new(2), &[], Ports::Free).unwrap();
+        assert_eq!(again.id(), created.id());
         assert_eq!(again.nodes().len(), 2);
     }
 

@@ -15,8 +15,8 @@ fn text(bytes: Vec<u8>) -> String {
 #[test]
 fn a_cluster_is_secured_and_access_is_recovered_without_passwords() {
     let mut broker = TestBroker::start();
-    let place = tempfile::tempdir().unwrap();
-    let file = |name: &str| place.path().join(name).to_str().unwrap().to_owned();
+    let path = tempfile::tempdir().unwrap();
+    let file = |name: &str| path.path().join(name).to_str().unwrap().to_owned();
     let (admin, alice) = (file("admin"), file("alice"));
     broker.ok(&["topic", "create", "orders"], b"");
     assert_eq!(
@@ -41,17 +41,17 @@ fn a_cluster_is_secured_and_access_is_recovered_without_passwords() {
     let produce = [&["produce", "orders"], &as_alice[..]].concat();
     // Other users may have read the password.
     fs::set_permissions(&alice, fs::Permissions::from_mode(0o644)).unwrap();
-    let refused = broker.fails(2, &produce, b"x\n");
+    let rejected = broker.fails(2, &produce, b"x\n");
     assert!(
-        refused.contains("chmod 600") && !refused.contains(&password),
-        "{refused}"
+        rejected.contains("chmod 600") && !rejected.contains(&password),
+        "{rejected}"
     );
     fs::set_permissions(&alice, fs::Permissions::from_mode(0o600)).unwrap();
     broker.fails(3, &produce, b"x\n");
 
     let explain = ["acl", "explain", "alice", "write", "topic:orders"];
-    let why = as_admin(&explain);
-    let command = why
+    let reason = as_admin(&explain);
+    let command = reason
         .lines()
         .find_map(|line| line.strip_prefix("to change this, run: millctl "));
     let command: Vec<&str> = command.unwrap().split(' ').collect();
@@ -102,7 +102,7 @@ fn a_cluster_is_secured_and_access_is_recovered_without_passwords() {
     assert!(broker.fails(1, &reset, b"").contains("stop it first"));
     broker.stop();
     let password = text(broker.ok(&reset, b""));
-    broker.start_again();
+    broker.restart();
     eventually("the reset", || {
         !broker.data_dir().join("reset.user").exists()
     });

@@ -89,7 +89,7 @@ fn lines_round_trip_and_survive_a_kill() {
     let consume = ["consume", "lines", "--from", "earliest"];
     assert!(broker.ok(&consume, b"") == input);
     broker.kill();
-    broker.start_again();
+    broker.restart();
     assert!(broker.ok(&consume, b"") == input);
 }
 
@@ -183,7 +183,7 @@ fn a_local_broker_may_be_recreated() {
     let pinned = json(&broker.ok(&["trust", "list", "--json"], b""));
     broker.stop();
     std::fs::remove_dir_all(broker.data_dir()).unwrap();
-    broker.start_again();
+    broker.restart();
     let output = broker.run(&["topic", "list", "--json"], b"");
     let stderr = text(output.stderr);
     assert!(output.status.success(), "{stderr}");

@@ -318,7 +318,7 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
 }
 
 /// The members that have seen each record, by partition and offset.
-type Seen = Arc<Mutex<BTreeMap<(u32, u64), Vec<&'static str>>>>;
+type ReadersByRecord = Arc<Mutex<BTreeMap<(u32, u64), Vec<&'static str>>>>;
 
 /// A member that reads until it is told to stop.
 struct Member {
@@ -328,7 +328,7 @@ struct Member {
 }
 
 impl Member {
-    async fn start(broker: &TestBroker, name: &'static str, seen: &Seen) -> Self {
+    async fn start(broker: &TestBroker, name: &'static str, seen: &ReadersByRecord) -> Self {
         let client = Client::connect(broker.options()).await.unwrap();
         let options = GroupOptions {
             client_id: name.to_owned(),
@@ -417,7 +417,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
         .await
         .unwrap();
     client.close().await;
-    let seen = Seen::default();
+    let seen = ReadersByRecord::default();
     let count = || seen.lock().unwrap().len();
     let leaving = Member::start(&broker, "leaving", &seen).await;
     let crashing = Member::start(&broker, "crashing", &seen).await;
@@ -445,7 +445,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
 
     tokio::task::block_in_place(|| {
         broker.kill();
-        broker.start_again();
+        broker.restart();
     });
     produce(&broker, 600).await;
     until("the last part", || count() == 3_000).await;

@@ -43,7 +43,7 @@ fn missing_metadata_is_moved_back_or_recovered_from_the_logs() {
         "{error}"
     );
     fs::rename(&aside, &metadata).unwrap();
-    broker.start_again();
+    broker.restart();
     run(&broker, "produce orders", "c\n");
 
     broker.kill();
@@ -58,7 +58,7 @@ fn missing_metadata_is_moved_back_or_recovered_from_the_logs() {
         &format!("cluster recover --data-dir DIR --topic {id}=orders --yes"),
         "",
     );
-    broker.start_again();
+    broker.restart();
     run(&broker, "produce orders", "d\n");
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\nc\nd\n");
 }
@@ -80,7 +80,7 @@ fn a_log_that_older_metadata_lacks_is_kept_until_it_is_adopted_or_purged() {
         broker.stop();
         fs::remove_dir_all(&metadata).unwrap();
         fs::rename(&older, &metadata).unwrap();
-        broker.start_again();
+        broker.restart();
         assert!((0..1000).any(|_| run(&broker, "cluster health", "").contains(&id)));
         broker.stop();
 
@@ -104,7 +104,7 @@ fn a_log_that_older_metadata_lacks_is_kept_until_it_is_adopted_or_purged() {
                 b"",
             );
             assert!(!purged.status.success());
-            broker.start_again();
+            broker.restart();
             assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
         } else {
             run(&broker, &format!("log set-aside DIR --purge {id}-0"), "");
@@ -124,7 +124,7 @@ fn a_missing_folder_is_moved_back_or_reported() {
     let aside = broker.data_dir().with_file_name("aside");
     broker.stop();
     fs::rename(&folder, &aside).unwrap();
-    broker.start_again();
+    broker.restart();
     run(&broker, "produce orders", "c\n");
     let health = broker.run(&["cluster", "health"], b"");
     let report = String::from_utf8_lossy(&health.stdout);
@@ -137,7 +137,7 @@ fn a_missing_folder_is_moved_back_or_reported() {
     fs::remove_dir_all(&folder).unwrap();
     fs::remove_dir_all(broker.data_dir().join("high-watermarks")).unwrap();
     fs::rename(&aside, &folder).unwrap();
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
 }
 
@@ -157,7 +157,7 @@ fn empty_files_beside_the_segments_lose_no_record() {
     ] {
         fs::write(broker.data_dir().join(format!("logs/{id}-0/{name}")), "").unwrap();
     }
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
 }
 
@@ -178,13 +178,13 @@ fn a_zeroed_batch_is_skipped_or_restored_from_a_backup() {
     bytes[at..at + 7].fill(0);
     fs::write(&segment, bytes).unwrap();
     run(&broker, "log repair DIR orders-0 --skip", "");
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\nc\n");
 
     broker.stop();
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&backup, &dir).unwrap();
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\ndamaged\nc\n");
 }
 
@@ -212,6 +212,6 @@ fn a_damaged_journal_is_restored() {
     let error = broker.try_start().unwrap_err().to_string();
     assert!(error.contains("Restore the file"), "{error}");
     fs::rename(&backup, &journal).unwrap();
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), expected);
 }

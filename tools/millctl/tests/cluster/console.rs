@@ -14,20 +14,20 @@ const PARTITIONS: u32 = 6;
 const GROUPS: usize = 12;
 
 fn get(cluster: &Cluster, broker: usize, path: &str) -> Value {
-    let (status, answer) = cluster.api(broker, &format!("GET {path}"), &Value::Null);
-    assert_eq!(status, 200, "{path} of broker {broker}: {answer}");
-    answer
+    let (status, response) = cluster.api(broker, &format!("GET {path}"), &Value::Null);
+    assert_eq!(status, 200, "{path} of broker {broker}: {response}");
+    response
 }
 
 fn change(cluster: &Cluster, broker: usize, request: &str, body: &Value) -> Value {
-    let (status, answer) = cluster.api(broker, request, body);
-    assert_eq!(status, 200, "{request} by broker {broker}: {answer}");
-    answer
+    let (status, response) = cluster.api(broker, request, body);
+    assert_eq!(status, 200, "{request} by broker {broker}: {response}");
+    response
 }
 
 /// The rows of a list, by one of their fields.
-fn all<'a>(answer: &'a Value, list: &str, field: &str) -> Vec<&'a Value> {
-    let rows = answer[list].as_array().unwrap().iter();
+fn all<'a>(response: &'a Value, list: &str, field: &str) -> Vec<&'a Value> {
+    let rows = response[list].as_array().unwrap().iter();
     rows.map(|row| &row[field]).collect()
 }
 

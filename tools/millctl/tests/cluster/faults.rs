@@ -48,9 +48,9 @@ impl TestCluster {
 
     fn up(&mut self) {
         let up = ["cluster", "up", "--nodes", "3", "--detach", "--json"];
-        let made = self.local(&up).unwrap();
-        assert!(made.status.success(), "{made:?}");
-        self.brokers = serde_json::from_slice(&made.stdout).unwrap();
+        let created = self.local(&up).unwrap();
+        assert!(created.status.success(), "{created:?}");
+        self.brokers = serde_json::from_slice(&created.stdout).unwrap();
     }
 
     fn local(&self, args: &[&str]) -> std::io::Result<Output> {
@@ -136,10 +136,10 @@ impl TestCluster {
 
     /// Starts a stopped broker in its own directory, with additional flags.
     fn start_with(&self, broker: u32, flags: &[&str]) -> BrokerProcess {
-        let place = self.place().join(format!("broker-{broker}"));
-        serve(&place.join("millrace.toml"))
+        let path = self.place().join(format!("broker-{broker}"));
+        serve(&path.join("millrace.toml"))
             .args(flags)
-            .configure(|command| command.current_dir(&place))
+            .configure(|command| command.current_dir(&path))
             .spawn()
     }
 
@@ -161,7 +161,7 @@ fn serve(config: &Path) -> Launcher {
 }
 
 /// Asserts that the broker fails to start with this reason.
-fn assert_refused(mut broker: BrokerProcess, reason: &str) {
+fn assert_rejected(mut broker: BrokerProcess, reason: &str) {
     let status = broker.wait();
     assert!(
         !status.success() && broker.log().contains(reason),
@@ -174,7 +174,7 @@ fn a_broker_of_another_cluster_does_not_start() {
     let cluster = TestCluster::new();
     let other = "0123456789abcdef0123456789abcdef";
     let foreign = cluster.extra_broker(3, &[("--cluster-id", other)]);
-    assert_refused(foreign, other);
+    assert_rejected(foreign, other);
     cluster.until_healthy();
 }
 
@@ -184,10 +184,10 @@ fn the_data_of_another_broker_is_not_modified() {
     let data = |id: u32| cluster.place().join(format!("broker-{id}/data"));
     let text = |path: &Path| path.to_str().unwrap().to_owned();
     let used = cluster.extra_broker(2, &[("--data-dir", &text(&data(2)))]);
-    assert_refused(used, "in use by another broker");
+    assert_rejected(used, "in use by another broker");
     cluster.kill(3);
     let others = cluster.extra_broker(2, &[("--data-dir", &text(&data(3)))]);
-    assert_refused(
+    assert_rejected(
         others,
         "belongs to node.id 3, but this broker is configured as 2",
     );
@@ -199,15 +199,17 @@ fn the_data_of_another_broker_is_not_modified() {
 #[test]
 fn the_id_of_a_live_broker_cannot_be_taken() {
     let cluster = TestCluster::new();
-    let made = cluster.millctl(&["topic", "create", "orders"]).output();
-    assert!(made.as_ref().unwrap().status.success(), "{made:?}");
+    let created = cluster.millctl(&["topic", "create", "orders"]).output();
+    assert!(created.as_ref().unwrap().status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     // One of them leads the metadata quorum, so the check cannot rely on asking that broker.
     for number in 1..=3 {
         let own = cluster.dir.path().join(format!("thief-{number}"));
         let thief = cluster.extra_broker(number, &[("--data-dir", own.to_str().unwrap())]);
-        let refusal = format!("another process is running as broker {number}");
-        eventually_within(TIMEOUT, "it is refused", || thief.log().contains(&refusal));
+        let rejection = format!("another process is running as broker {number}");
+        eventually_within(TIMEOUT, "it is refused", || {
+            thief.log().contains(&rejection)
+        });
         cluster.until_healthy();
     }
     cluster.produce("orders", "after\n");
@@ -225,8 +227,8 @@ fn damage(file: &Path) {
 #[test]
 fn a_voter_with_damaged_metadata_keeps_it_aside_and_copies_the_quorum() {
     let cluster = TestCluster::new();
-    let made = cluster.millctl(&["topic", "create", "orders"]).output();
-    assert!(made.as_ref().unwrap().status.success(), "{made:?}");
+    let created = cluster.millctl(&["topic", "create", "orders"]).output();
+    assert!(created.as_ref().unwrap().status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     cluster.kill(3);
     let data = cluster.place().join("broker-3/data");
@@ -421,8 +423,8 @@ fn nothing_is_acknowledged_until_min_isr_is_restored() {
         "--config",
         "min.insync.replicas=3",
     ];
-    let made = cluster.millctl(&create).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
+    let created = cluster.millctl(&create).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     cluster.kill(3);
     cluster.until_health("it is named", |_, text| {
@@ -444,8 +446,8 @@ fn nothing_is_acknowledged_until_min_isr_is_restored() {
 fn a_consumer_resumes_after_a_full_restart_in_the_wrong_order() {
     let cluster = TestCluster::new();
     let create = ["topic", "create", "orders", "--partitions", "3"];
-    let made = cluster.millctl(&create).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
+    let created = cluster.millctl(&create).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
     let follow = ["consume", "orders", "--follow", "--count", "9"];
     let mut reader = cluster.millctl(&follow);
     reader.stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -154,14 +154,14 @@ fn pipelined_batches_wait_for_the_retry_of_a_rejected_batch() {
     eventually("a stopped broker out of sync", || {
         cluster.partition(1, TOPIC).isr_nodes == [1]
     });
-    let refused = (ErrorCode::NotEnoughReplicas, -1);
-    assert_eq!((send(known, 1), send(unknown, 0)), (refused, refused));
+    let rejected = (ErrorCode::NotEnoughReplicas, -1);
+    assert_eq!((send(known, 1), send(unknown, 0)), (rejected, rejected));
     cluster.signal(2, "-CONT");
     eventually("the broker back in sync", || {
         cluster.partition(1, TOPIC).isr_nodes == [1, 2]
     });
     // A pipelining client has sent these requests before it sees the rejection.
-    assert_eq!((send(known, 2), send(unknown, 1)), (refused, refused));
+    assert_eq!((send(known, 2), send(unknown, 1)), (rejected, rejected));
     let stored = [(known, 1), (known, 2), (unknown, 0), (unknown, 1)];
     let stored = stored.map(|(producer, sequence)| send(producer, sequence));
     assert_eq!(stored, [1, 2, 3, 4].map(|offset| (ErrorCode::None, offset)));
@@ -223,12 +223,12 @@ fn a_rejection_by_a_follower_names_the_leader() {
     let produce = |version| {
         let request = client::produce_request(-1, TOPIC, [(0, Some(client::batch(&["a"])))]);
         let mut response = client::produced(cluster.connect(2).call(version, request));
-        let refused = response.responses.remove(0).partition_responses.remove(0);
-        let code = ErrorCode::from_i16(refused.error_code);
+        let rejected = response.responses.remove(0).partition_responses.remove(0);
+        let code = ErrorCode::from_i16(rejected.error_code);
         assert_eq!(code, ErrorCode::NotLeaderOrFollower);
         let endpoints = response.node_endpoints.iter();
         let endpoints: Vec<_> = endpoints.map(|node| (node.node_id, node.port)).collect();
-        let leader = refused.current_leader;
+        let leader = rejected.current_leader;
         (endpoints, (leader.leader_id, leader.leader_epoch))
     };
     let at = vec![(1, cluster.kafka_port(1))];
@@ -247,9 +247,9 @@ fn a_rejection_by_a_follower_names_the_leader() {
     request.topics[0].topic_id = cluster.connect(2).topic(TOPIC).topic_id;
     request.topics[0].partitions[0].current_leader_epoch = reported.1 - 1;
     let response = client::fetched(cluster.connect(2).call(16, request));
-    let refused = &response.responses[0].partitions[0];
-    is(refused, ErrorCode::FencedLeaderEpoch);
-    let leader = &refused.current_leader;
+    let rejected = &response.responses[0].partitions[0];
+    is(rejected, ErrorCode::FencedLeaderEpoch);
+    let leader = &rejected.current_leader;
     assert_eq!((leader.leader_id, leader.leader_epoch), reported);
     let endpoints = response.node_endpoints.iter();
     let endpoints: Vec<_> = endpoints.map(|node| (node.node_id, node.port)).collect();
@@ -332,9 +332,9 @@ fn a_cluster_is_administered_through_kafka_requests() {
         ErrorCode::InvalidReplicationFactor
     );
     for impossible in [&[2, 9][..], &[], &[1, 1], &[-1]] {
-        let refused = reassign(&cluster, TOPIC, Some(impossible), true);
+        let rejected = reassign(&cluster, TOPIC, Some(impossible), true);
         assert_eq!(
-            refused,
+            rejected,
             ErrorCode::InvalidReplicaAssignment,
             "{impossible:?}"
         );

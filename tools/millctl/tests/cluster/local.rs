@@ -54,16 +54,17 @@ fn certificates_are_created_added_and_renewed() {
         "--host",
         "2=b2",
     ];
-    let made = ok(&make, &dir);
-    assert_eq!(made["cluster_id"], CLUSTER);
+    let created = ok(&make, &dir);
+    assert_eq!(created["cluster_id"], CLUSTER);
     assert_eq!(
-        made["brokers"][1]["name"],
+        created["brokers"][1]["name"],
         format!("broker-2.{CLUSTER}.millrace")
     );
-    let certificate = |made: &Value, broker: usize| {
-        std::fs::read_to_string(made["brokers"][broker]["certificate"].as_str().unwrap()).unwrap()
+    let certificate = |created: &Value, broker: usize| {
+        std::fs::read_to_string(created["brokers"][broker]["certificate"].as_str().unwrap())
+            .unwrap()
     };
-    let before = certificate(&made, 0);
+    let before = certificate(&created, 0);
     let error = fails(&["certs", "--nodes", "3,2"], &dir);
     assert!(
         error.contains("not overwritten") && error.contains("--renew"),

@@ -34,10 +34,10 @@ fn dead_letters_return_once_and_a_consumer_follows_the_leaders() {
     cluster
         .run(1, "produce jobs --key-separator =", &lines)
         .unwrap();
-    let refusal = cluster
+    let rejection = cluster
         .run(1, "produce jobs --deliver-after 1m", "job\n")
         .unwrap_err();
-    assert!(refusal.contains("delivery.delay.max.ms"), "{refusal}");
+    assert!(rejection.contains("delivery.delay.max.ms"), "{rejection}");
 
     let rejected = cluster.run(
         2,

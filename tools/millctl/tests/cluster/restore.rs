@@ -80,8 +80,8 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
     eventually("the upload", || {
         on_single("consume t").stdout == b"first\nsecond\n"
     });
-    let refusal = stderr("produce t --json");
-    assert!(refusal.contains("read-only"), "{refusal}");
+    let rejection = stderr("produce t --json");
+    assert!(rejection.contains("read-only"), "{rejection}");
     single.ok(&["topic", "delete", "t"], b"");
 
     // The last record exists only on the disks while each broker replays the deletion.
@@ -187,7 +187,7 @@ fn a_restored_topic_is_not_checked_against_its_former_high_watermark() {
         reader.run(&["consume", "t"], b"").stdout == b"a\nb\n"
     });
     broker.stop();
-    broker.start_again();
+    broker.restart();
     assert_eq!(run(&broker, "consume t"), b"a\nb\n");
     run(&broker, "topic delete t");
     run(&broker, "storage restore-topic t");

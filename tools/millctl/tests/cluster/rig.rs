@@ -83,12 +83,13 @@ impl Cluster {
         let alone = ONE_AT_A_TIME.lock();
         let dir = tempfile::tempdir().unwrap();
         let racks = [1, 2, 3].map(|rack| format!("rack-{rack}"));
-        let made = LocalCluster::open_or_make(dir.path(), NonZeroU32::new(3), &racks, Ports::Free);
-        let made = made.unwrap();
-        for node in made.nodes() {
+        let created =
+            LocalCluster::open_or_create(dir.path(), NonZeroU32::new(3), &racks, Ports::Free);
+        let created = created.unwrap();
+        for node in created.nodes() {
             let file = OpenOptions::new()
                 .append(true)
-                .open(made.config_file(node.id));
+                .open(created.config_file(node.id));
             let mut file = file.unwrap();
             for (name, value) in settings {
                 writeln!(file, "{name} = {value}").unwrap();
@@ -105,7 +106,7 @@ impl Cluster {
 
     /// Changes the configuration file for a broker's next start.
     pub(crate) fn edit_config(&self, broker: usize, edit: impl FnOnce(&mut String)) {
-        let cluster = LocalCluster::open_or_make(self.dir(), None, &[], Ports::Free).unwrap();
+        let cluster = LocalCluster::open_or_create(self.dir(), None, &[], Ports::Free).unwrap();
         let path = cluster.config_file(cluster.nodes()[broker - 1].id);
         let mut text = std::fs::read_to_string(&path).unwrap();
         edit(&mut text);
@@ -309,9 +310,9 @@ impl Cluster {
              content-length: {len}\r\nconnection: close\r\n\r\n{body}"
         )
         .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         let body = serde_json::from_str(body).unwrap_or_else(|_| Value::from(body));
         (head[9..12].parse().unwrap(), body)
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use millctl::cluster::certificates::{Authority, Terms};
+use millctl::cluster::certificates::{CertificateAuthority, CertificateSpec};
 use millrace_kafka::{DescribeClusterRequest, Response};
 use millrace_model::BrokerId;
 use millrace_testkit::poll::eventually;
@@ -32,8 +32,8 @@ fn brokers_known(cluster: &Cluster, broker: usize) -> usize {
 fn idle_brokers_are_silent_and_suspect_no_peer() {
     let seconds = std::env::var("MILLRACE_IDLE_SECONDS");
     let seconds = seconds.map_or(IDLE_SECONDS, |seconds| seconds.parse().unwrap());
-    let place = tempfile::tempdir().unwrap();
-    let admin = place.path().join("admin");
+    let path = tempfile::tempdir().unwrap();
+    let admin = path.path().join("admin");
     fs::write(&admin, "admin:admin-secret\n").unwrap();
     let cluster = Cluster::start_with(&[
         ("security", "\"required\""),
@@ -61,10 +61,10 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
     let trusted = certs.join("ca.pem");
     let id = fs::read_to_string(certs.join("cluster-id")).unwrap();
     let new = cluster.dir().join("new-certs");
-    let authority = Authority::open(&new, id.trim().parse().ok()).unwrap();
+    let ca = CertificateAuthority::open(&new, id.trim().parse().ok()).unwrap();
     let (old, new) = (
         fs::read_to_string(&trusted).unwrap(),
-        fs::read_to_string(authority.file()).unwrap(),
+        fs::read_to_string(ca.file()).unwrap(),
     );
     let both = cluster.dir().join("both.pem");
     fs::write(&both, format!("{old}{new}")).unwrap();
@@ -74,25 +74,25 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
     ));
     let trust = |cluster: &Cluster, file: &Path| {
         fs::copy(file, &trusted).unwrap();
-        (1..=3).for_each(|broker| take_up(cluster, broker));
+        (1..=3).for_each(|broker| apply_reload(cluster, broker));
     };
     trust(&cluster, &both);
     for broker in 1..=3 {
-        let terms = Terms {
+        let terms = CertificateSpec {
             hosts: Vec::new(),
             days: 30,
         };
-        let made = authority.issue(BrokerId(broker), &terms).unwrap();
-        let place = certs.join(format!("broker-{broker}"));
-        fs::copy(made.key, place.join("key.pem")).unwrap();
-        fs::copy(made.certificate, place.join("cert.pem")).unwrap();
-        take_up(&cluster, broker as usize);
+        let created = ca.issue(BrokerId(broker), &terms).unwrap();
+        let path = certs.join(format!("broker-{broker}"));
+        fs::copy(created.key, path.join("key.pem")).unwrap();
+        fs::copy(created.certificate, path.join("cert.pem")).unwrap();
+        apply_reload(&cluster, broker as usize);
         if broker == 2 {
             // This broker connects to one broker of each CA.
             cluster.restart(2);
         }
     }
-    trust(&cluster, &authority.file());
+    trust(&cluster, &ca.file());
     cluster.restart(1);
     let done = load.wait_with_output().unwrap();
     let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
@@ -110,7 +110,7 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
 }
 
 /// Makes a broker reload its certificates, and waits for it.
-fn take_up(cluster: &Cluster, broker: usize) {
+fn apply_reload(cluster: &Cluster, broker: usize) {
     let taken = || {
         let log = cluster.log(broker);
         log.matches("SIGHUP: the certificates were reloaded")

@@ -159,9 +159,9 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     };
     let code = ErrorCode::from_i16(response.transaction_states[0].error_code);
     assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
-    let refused = client::only(produces.receive(ApiKey::Produce, client::PRODUCE).1);
-    let code = ErrorCode::from_i16(refused.error_code);
-    assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{refused:?}");
+    let rejected = client::only(produces.receive(ApiKey::Produce, client::PRODUCE).1);
+    let code = ErrorCode::from_i16(rejected.error_code);
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{rejected:?}");
 }
 
 /// The first transaction may have started during the pause.

@@ -60,16 +60,16 @@ impl TestBroker {
             command,
             process: None,
         };
-        broker.start_again();
+        broker.restart();
         broker
     }
 
     /// Restarts the broker in the same place after [`TestBroker::stop`] or [`TestBroker::kill`].
-    pub(crate) fn start_again(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.try_start().unwrap();
     }
 
-    /// Like [`TestBroker::start_again`], for a broker that may refuse to start.
+    /// Like [`TestBroker::restart`], for a broker that may refuse to start.
     pub(crate) fn try_start(&mut self) -> std::io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -132,7 +132,7 @@ async fn live_keys(broker: SocketAddr, partition: i32) -> Vec<Bytes> {
 }
 
 async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
-    let question = FetchParams {
+    let query = FetchParams {
         topic: TOPIC,
         partition,
         from,
@@ -142,6 +142,6 @@ async fn fetch(broker: SocketAddr, partition: i32, from: u64) -> Option<Bytes> {
         wait: Duration::from_millis(100),
     };
     let mut link = Link::connect(broker, "sim").await?;
-    let data = partition_of(link.call(FETCH, question.request()).await?)?;
+    let data = partition_of(link.call(FETCH, query.request()).await?)?;
     (data.error_code == 0).then(|| data.records.into_bytes())
 }

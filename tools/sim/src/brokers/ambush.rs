@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use millrace_engine::simulated::{ANSWER_TO_PROPOSAL, PROPOSAL, ReplicaView};
+use millrace_engine::simulated::{PROPOSAL, RESPONSE_TO_PROPOSAL, ReplicaView};
 use millrace_model::BrokerId;
 use millrace_runtime::simulated::FaultPointHit;
 
@@ -19,7 +19,7 @@ use super::operator;
 /// The maximum delays. Their sum is below the broker's timeout for the controller.
 const HOLDS: [(&str, Duration); 2] = [
     (PROPOSAL, Duration::from_millis(400)),
-    (ANSWER_TO_PROPOSAL, Duration::from_millis(1_200)),
+    (RESPONSE_TO_PROPOSAL, Duration::from_millis(1_200)),
 ];
 
 /// The faults applied in turn to joining replicas. One makes the replica ineligible, so the
@@ -59,7 +59,7 @@ impl History {
             if let Some(joiner) = random.choice(joiners) {
                 let turn = self.ambushed.replace(self.ambushed.get() + 1);
                 let fault = TO_JOINER[turn % TO_JOINER.len()];
-                nemesis.inflict(&self.world, fault, self.machine(joiner));
+                nemesis.inject(&self.world, fault, self.machine(joiner));
             }
             return;
         }
@@ -67,7 +67,7 @@ impl History {
             let mut replicas = state.replicas;
             replicas.sort_by_key(|id| (*id != leader, !state.in_sync.contains(id)));
             let setting = self.setting.clone();
-            self.client(async move { operator::toss(&setting, log, replicas).await });
+            self.client(async move { operator::move_leadership(&setting, log, replicas).await });
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) const OFFSETS: &str = "__consumer_offsets";
 
 /// The reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoAnswer {
+pub(super) enum NoResponse {
     /// The connection is lost.
     Lost,
     /// The connection is open, but the response timed out.
@@ -113,7 +113,7 @@ impl Link {
         &mut self,
         version: i16,
         time: Duration,
-    ) -> Result<R::Response, NoAnswer> {
+    ) -> Result<R::Response, NoResponse> {
         self.receive_any(R::API, version, time)
             .await
             .map(R::response)
@@ -124,14 +124,14 @@ impl Link {
         api: ApiKey,
         version: i16,
         time: Duration,
-    ) -> Result<Response, NoAnswer> {
+    ) -> Result<Response, NoResponse> {
         if self.is_given_up {
-            return Err(NoAnswer::Lost);
+            return Err(NoResponse::Lost);
         }
-        let frame = async { Some(self.frame().await.ok_or(NoAnswer::Lost)) };
+        let frame = async { Some(self.frame().await.ok_or(NoResponse::Lost)) };
         let frame = within(time, frame).await;
         self.is_given_up = frame.is_none();
-        let frame = frame.ok_or(NoAnswer::Silence)??;
+        let frame = frame.ok_or(NoResponse::Silence)??;
         let decoded = decode_response(api, version, frame);
         Ok(decoded.expect("the response can be decoded").1)
     }

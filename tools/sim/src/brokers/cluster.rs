@@ -37,7 +37,7 @@ const KEEPS_LITTLE: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.bytes
 pub(super) const HEAL: Duration = Duration::from_secs(120);
 
 /// The interval between checks of the whole cluster.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for creating the additional topics of these histories.
 const SETUP: Duration = Duration::from_secs(30);
@@ -72,13 +72,13 @@ impl History {
         if profile.has_ambushes {
             self.set_ambushes(true);
             // Restart a broker so that a replica has to rejoin the ISR.
-            nemesis.strike_with(&self.world, Fault::Restart);
+            nemesis.inject_into_random(&self.world, Fault::Restart);
         }
         let chaos_ends = self.world.age() + CHAOS;
         while self.world.age() < chaos_ends {
             let next = Duration::from_millis(random.u64(..profile.fault_every_ms));
             self.lie_in_wait(self.world.age() + next, nemesis, random)?;
-            nemesis.strike(&self.world);
+            nemesis.inject_fault(&self.world);
             if profile.is_tight && random.u8(..4) == 0 {
                 self.setting.long_records.set(SURGE);
             }
@@ -87,7 +87,7 @@ impl History {
         // Inject this fault last, so that no later fault accidentally repairs what a broker leaves
         // undone.
         if random.u8(..4) == 0 {
-            nemesis.strike_with(&self.world, Fault::FailingOpen);
+            nemesis.inject_into_random(&self.world, Fault::FailingOpen);
         }
         Ok((working, readers))
     }
@@ -103,10 +103,10 @@ impl History {
         let (world, fault_target) = (&self.world, &self.setting.fault_target);
         while world.age() < until {
             let is_time = || fault_target.get().is_some() || world.has_fault_point_hit();
-            self.pass_until(history::LOOK, is_time)?;
+            self.pass_until(history::CHECK_INTERVAL, is_time)?;
             nemesis.heal_due(world);
             if let Some(broker) = fault_target.take() {
-                nemesis.strike_at(world, broker);
+                nemesis.inject_at(world, broker);
             }
             while let Some(fault_point) = world.take_fault_point_hit() {
                 self.ambush(fault_point, nemesis, random);
@@ -170,7 +170,7 @@ impl History {
                 return Ok(done);
             }
             ensure!(self.world.age() < end, "{or} after {end:?}");
-            self.pass(history::LOOK)?;
+            self.pass(history::CHECK_INTERVAL)?;
         }
     }
 
@@ -206,7 +206,7 @@ impl History {
             working.push(self.client(alone.run()));
         }
         if profile.has_passing_topics {
-            working.push(self.client(transient_topics::come_and_go(self.setting.clone())));
+            working.push(self.client(transient_topics::create_and_delete(self.setting.clone())));
         }
         working
     }
@@ -261,7 +261,7 @@ impl History {
                 let _ = client.compare().await;
                 client.describe().await
             });
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
             let Self { setting, .. } = self;
             let missing = match pending.take().flatten() {
                 _ if self.machines.iter().any(|it| it.is_stopping()) => {
@@ -288,13 +288,13 @@ impl History {
             .groups
             .check(&self.setting.client.metadata_checker)?;
         let read = self.client(replicas::read_kept(self.setting.clone()));
-        while !read.is_there() {
+        while !read.has_result() {
             nemesis.heal_due(&self.world);
             ensure!(
                 self.world.age() < end,
                 "a replica does not serve all committed records"
             );
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
             // A scheduled disk failure can occur this late.
             self.restart_failed(nemesis)?;
         }

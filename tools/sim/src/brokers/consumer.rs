@@ -45,7 +45,9 @@ impl Consumer {
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
                     newest = epoch;
-                    self.setting.ledger.sighted(self.partition, epoch);
+                    self.setting
+                        .ledger
+                        .record_leader_epoch(self.partition, epoch);
                     self.consume(link, epoch).await;
                 }
                 None => pause().await,
@@ -56,7 +58,7 @@ impl Consumer {
     async fn consume(&self, mut link: Link, leader_epoch: i32) {
         let mut before = 0;
         loop {
-            let question = FetchParams {
+            let query = FetchParams {
                 topic: self.setting.topic,
                 partition: self.partition,
                 from: self.position.get().next,
@@ -65,7 +67,7 @@ impl Consumer {
                 max_bytes: MAX_BYTES,
                 wait: WAIT,
             };
-            let Some(response) = link.call_within(FETCH, question.request(), WAIT).await else {
+            let Some(response) = link.call_within(FETCH, query.request(), WAIT).await else {
                 tracing::debug!(partition = self.partition, "a fetch got no response");
                 return;
             };
@@ -126,9 +128,9 @@ impl Consumer {
         position.high_watermark = u64::try_from(data.high_watermark).unwrap_or(0);
         let fetched = match Fetched::take(data, position.next, self.view) {
             Ok(fetched) => fetched,
-            Err(Violation(why)) => {
-                let why = format!("partition {partition}: {why}");
-                return setting.ledger.note(Err(Violation(why)));
+            Err(Violation(reason)) => {
+                let reason = format!("partition {partition}: {reason}");
+                return setting.ledger.note(Err(Violation(reason)));
             }
         };
         // A restarted replica can report a lower high watermark than the partition has reached.

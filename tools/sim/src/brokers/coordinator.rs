@@ -38,16 +38,16 @@ impl Coordinator {
     ) -> (Response, ErrorCode) {
         let request = request.into();
         loop {
-            let answer = self.try_call(version, &request).await;
-            let code = answer.as_ref().map(code_of);
+            let response = self.try_call(version, &request).await;
+            let code = response.as_ref().map(code_of);
             tracing::trace!(
                 key = self.key,
                 ?request,
                 ?code,
                 "sent a request to a coordinator"
             );
-            match (answer, code) {
-                (Some(answer), Some(code)) if !code.is_retriable() => return (answer, code),
+            match (response, code) {
+                (Some(response), Some(code)) if !code.is_retriable() => return (response, code),
                 (_, Some(code)) if is_there(code) => {}
                 _ => self.forget(),
             }

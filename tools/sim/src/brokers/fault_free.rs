@@ -72,8 +72,8 @@ async fn pour(mut link: Link, topic: &str, partition: i32) -> Result<(), Violati
         );
     }
     for _ in 0..batches {
-        let answer = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
-        let code = answer.as_ref().map(code_of);
+        let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
+        let code = response.as_ref().map(code_of);
         ensure!(
             code == Ok(ErrorCode::None),
             "the cluster is healthy, but a producer that sends large batches to {} gets {code:?}",

@@ -53,11 +53,11 @@ const FAULT_EVERY: u64 = 900;
 pub(super) const HEAL: Duration = Duration::from_secs(60);
 
 /// The interval between checks.
-pub(super) const LOOK: Duration = Duration::from_millis(20);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The interval between checks in the fault phase with transactions. A fault that a client requests
 /// between two steps must happen immediately.
-const CLOSE_LOOK: Duration = Duration::from_millis(1);
+const SHORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Partitions of the topic.
 const PARTITIONS: i32 = 3;
@@ -356,7 +356,10 @@ impl History {
         let end = self.world.age() + heal;
         loop {
             nemesis.heal_due(&self.world);
-            let at_work = working.iter().filter(|outcome| !outcome.is_there()).count();
+            let at_work = working
+                .iter()
+                .filter(|outcome| !outcome.has_result())
+                .count();
             let behind = readers.iter().filter(|reader| reader.is_behind());
             let behind: Vec<_> = behind.collect();
             if at_work == 0 && behind.is_empty() {
@@ -367,7 +370,7 @@ impl History {
                 "{heal:?} after the last fault, {at_work} clients have not finished, and these \
                  are lagging: {behind:?}"
             );
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
             if self.world.age() + heal / 2 > end {
                 self.restart_failed(&mut nemesis)?;
             }
@@ -380,7 +383,7 @@ impl History {
                 "{heal:?} after the last fault there are still records that cannot be read: {readers:?}"
             );
             nemesis.heal_due(&self.world);
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
         }
         for reader in readers
             .iter()
@@ -438,9 +441,9 @@ impl History {
         self.pass(FAULT_FREE_TIME)?;
         let mut working = self.produce(random);
         let readers = self.consume();
-        let (more, look) = match has_transactions {
-            true => (self.transact(), CLOSE_LOOK),
-            false => (self.commit(), LOOK),
+        let (more, check) = match has_transactions {
+            true => (self.transact(), SHORT_CHECK_INTERVAL),
+            false => (self.commit(), CHECK_INTERVAL),
         };
         working.extend(more);
         if self.damages_disk {
@@ -450,13 +453,13 @@ impl History {
         while self.world.age() < chaos_ends {
             let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
             while self.world.age() < next {
-                self.pass(look)?;
+                self.pass(check)?;
                 nemesis.heal_due(&self.world);
                 if let Some(broker) = self.setting.fault_target.take() {
-                    nemesis.strike_at(&self.world, broker);
+                    nemesis.inject_at(&self.world, broker);
                 }
             }
-            nemesis.strike(&self.world);
+            nemesis.inject_fault(&self.world);
         }
         Ok((working, readers))
     }
@@ -522,7 +525,7 @@ impl History {
 
     /// Starts groups that commit offsets, and a client that creates and deletes topics.
     fn commit(&self) -> Vec<Outcome<()>> {
-        let passing = self.client(transient_topics::come_and_go(self.setting.clone()));
+        let passing = self.client(transient_topics::create_and_delete(self.setting.clone()));
         let groups = ["billing", "shipping"].into_iter();
         let committers = groups.map(|group| {
             let committer = Committer {
@@ -556,14 +559,14 @@ impl History {
             (CLIENTS..=self.last_client()).for_each(|client| self.world.end(ProcessId(client)));
         }
         let compared = self.client(replicas::compare(self.setting.clone(), PARTITIONS));
-        while !compared.is_there() {
+        while !compared.has_result() {
             // A broker may have been in sync just before it stopped.
             nemesis.heal_due(&self.world);
             ensure!(
                 self.world.age() < end,
                 "a replica does not serve all committed records"
             );
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
         }
         Ok(())
     }
@@ -576,7 +579,7 @@ impl History {
             Some((Rc::clone(machine), checks))
         };
         let checks: Vec<_> = self.machines.iter().filter_map(needs_restart).collect();
-        self.pass(LOOK)?;
+        self.pass(CHECK_INTERVAL)?;
         for (machine, checks) in checks {
             if checks.take() == Some(true) {
                 nemesis.restart(&self.world, &machine);
@@ -631,7 +634,7 @@ impl History {
         // Advance in steps, because the clients' view of the world's age is updated only at each
         // check.
         while self.world.age() < end {
-            self.pass_until(LOOK.min(end - self.world.age()), || false)?;
+            self.pass_until(CHECK_INTERVAL.min(end - self.world.age()), || false)?;
         }
         Ok(())
     }

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use millctl::cluster::certificates::{Authority, Terms};
+use millctl::cluster::certificates::{CertificateAuthority, CertificateSpec};
 use millrace_model::{BrokerId, ClusterId};
 use millrace_net::{PeerFiles, PeerIdentity};
 
 /// The maximum number of brokers.
-pub(super) const MOST: u32 = 6;
+pub(super) const MAX_BROKERS: u32 = 6;
 
 /// The cluster id of all histories.
 pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -24,32 +24,32 @@ pub(super) fn of(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
     let all = ALL[index].get_or_init(|| {
         let name = format!("millrace-sim-{}-{index}", std::process::id());
         let dir = std::env::temp_dir().join(name);
-        let made = make(&dir, cluster);
+        let created = create(&dir, cluster);
         // A failure leaves only a few kilobytes in the temporary directory.
         let _ = std::fs::remove_dir_all(&dir);
-        made
+        created
     });
     all[broker.0 as usize - 1].clone()
 }
 
-fn make(dir: &Path, cluster: ClusterId) -> Vec<PeerIdentity> {
-    let authority = Authority::open(dir, Some(cluster))
+fn create(dir: &Path, cluster: ClusterId) -> Vec<PeerIdentity> {
+    let ca = CertificateAuthority::open(dir, Some(cluster))
         .expect("the CA can be created in the temporary directory");
-    let terms = Terms {
+    let terms = CertificateSpec {
         hosts: Vec::new(),
         days: 30,
     };
     let identity = |id| {
-        let broker = authority
+        let broker = ca
             .issue(BrokerId(id), &terms)
             .expect("a certificate can be created next to the CA");
-        let authority = authority.file();
+        let ca = ca.file();
         let files = PeerFiles {
             certificate: &broker.certificate,
             key: &broker.key,
-            authority: &authority,
+            authority: &ca,
         };
         PeerIdentity::from_files(files, broker.name).expect("the new certificates are valid")
     };
-    (1..=MOST).map(identity).collect()
+    (1..=MAX_BROKERS).map(identity).collect()
 }

@@ -102,7 +102,7 @@ impl Ledger {
     }
 
     /// Records that a client learned of this leader epoch.
-    pub(super) fn sighted(&self, partition: i32, epoch: i32) {
+    pub(super) fn record_leader_epoch(&self, partition: i32, epoch: i32) {
         self.of(partition, |known| {
             if known
                 .epoch_starts
@@ -116,11 +116,11 @@ impl Ledger {
 
     /// Checks the end offset reported by the leader of this epoch.
     pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
-        let least = self.of(partition, |known| known.epoch_starts.get(&epoch).copied());
-        self.note(match least {
-            Some(least) if end < least => Err(Violation(format!(
+        let min = self.of(partition, |known| known.epoch_starts.get(&epoch).copied());
+        self.note(match min {
+            Some(min) if end < min => Err(Violation(format!(
                 "the leader of partition {partition} in epoch {epoch} reports end offset {end}, \
-                 but {least} was acknowledged earlier"
+                 but {min} was acknowledged earlier"
             ))),
             _ => Ok(()),
         });
@@ -218,13 +218,13 @@ impl Ledger {
         });
     }
 
-    /// Calls `look` for every known record, with its partition and offset.
-    pub(super) fn each(&self, mut look: impl FnMut(i32, u64, RecordId)) {
+    /// Calls `inspect` for every known record, with its partition and offset.
+    pub(super) fn each(&self, mut inspect: impl FnMut(i32, u64, RecordId)) {
         for (partition, known) in &*self.partitions.borrow() {
             known
                 .at
                 .iter()
-                .for_each(|(offset, sent)| look(*partition, *offset, *sent));
+                .for_each(|(offset, sent)| inspect(*partition, *offset, *sent));
         }
     }
 
@@ -295,11 +295,11 @@ impl Partition {
         end: u64,
         idempotent: impl Fn(u32) -> bool,
     ) -> Result<(), Violation> {
-        let mut places: BTreeMap<RecordId, u64> = BTreeMap::new();
+        let mut offsets: BTreeMap<RecordId, u64> = BTreeMap::new();
         // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (offset, sent) in self.at.range(..end) {
-            let twice = places.insert(*sent, *offset);
+            let twice = offsets.insert(*sent, *offset);
             if !idempotent(sent.producer) {
                 continue;
             }
@@ -329,7 +329,7 @@ impl Partition {
                 None => self.deleted_to > 0,
             };
             ensure!(
-                places.contains_key(sent) || is_deleted,
+                offsets.contains_key(sent) || is_deleted,
                 "partition {partition}: {sent:?} was acknowledged at {offset:?} and is lost; the \
                  end offset is {end}"
             );

@@ -149,13 +149,13 @@ impl Machine {
     }
 
     /// Whether a broker ever ran here.
-    pub(super) fn has_lived(&self) -> bool {
+    pub(super) fn has_ever_run(&self) -> bool {
         self.incarnations.get() > 0
     }
 
     /// Whether a broker should be running here.
     pub(super) fn belongs(&self) -> bool {
-        self.id.0 <= self.voters || self.has_lived()
+        self.id.0 <= self.voters || self.has_ever_run()
     }
 
     fn config(&self) -> Config {
@@ -271,7 +271,7 @@ impl Machine {
     }
 
     /// Starts a clean shutdown.
-    pub(super) fn begin_to_stop(&self, world: &World) {
+    pub(super) fn begin_shutdown(&self, world: &World) {
         if let Some(broker) = &*self.broker.borrow() {
             self.stopped.set(None);
             self.stops_in.set(Some(self.incarnations.get()));
@@ -279,7 +279,7 @@ impl Machine {
         }
     }
 
-    /// Whether the broker has shut down since [`Machine::begin_to_stop`]. If so, its process is
+    /// Whether the broker has shut down since [`Machine::begin_shutdown`]. If so, its process is
     /// removed.
     pub(super) fn has_stopped(&self, world: &World, random: &mut fastrand::Rng) -> bool {
         let has_ended = self

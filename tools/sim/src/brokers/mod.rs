@@ -43,6 +43,7 @@
 mod absence;
 mod ambush;
 pub mod backlog_reads;
+mod bit_flips;
 pub mod catch_up;
 mod client;
 mod cluster;
@@ -74,7 +75,6 @@ mod queues;
 mod quorum;
 mod replicas;
 pub mod requests;
-mod rot;
 mod scripted;
 mod sending;
 mod setting;

@@ -11,11 +11,11 @@ use millrace_runtime::simulated::network::NetworkConditions;
 use millrace_runtime::simulated::{Overload, ProcessId, World};
 use millrace_storage::disk::memory::Operation;
 
+use super::bit_flips::BitFlip;
 use super::faults::{Fault, Faults};
 use super::history::CLIENTS;
 use super::ledger::Ledger;
 use super::machine::{End, Machine};
-use super::rot::Rot;
 
 /// The approximate wall-clock time at which a world starts.
 pub(super) const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
@@ -64,7 +64,7 @@ const CLOCK_STEP: Duration = Duration::from_secs(60);
 /// The task delays of an overloaded broker.
 const OVERLOAD: Overload = Overload {
     one_in: 6,
-    longest: Duration::from_millis(60),
+    max_delay: Duration::from_millis(60),
 };
 
 /// The faults that hit a broker at a moment chosen by a client.
@@ -86,7 +86,7 @@ pub(super) struct Nemesis {
     rotting: Option<String>,
     /// That topic's ledger.
     ledger: Rc<Ledger>,
-    rot: Vec<Rot>,
+    rot: Vec<BitFlip>,
     /// The extra write latency of every disk during the fault phase.
     slow_disks: Duration,
     /// The broker that is overloaded and has a crowded disk during the fault phase.
@@ -182,27 +182,27 @@ impl Nemesis {
     }
 
     /// Injects a random fault.
-    pub(super) fn strike(&mut self, world: &World) {
+    pub(super) fn inject_fault(&mut self, world: &World) {
         let fault = self.choices[self.random.usize(..self.choices.len())];
-        self.strike_with(world, fault);
+        self.inject_into_random(world, fault);
     }
 
     /// Injects `fault` into a random broker.
-    pub(super) fn strike_with(&mut self, world: &World, fault: Fault) {
+    pub(super) fn inject_into_random(&mut self, world: &World, fault: Fault) {
         // The machines that belong to the cluster come first.
         let count = self.machines.iter().filter(|it| it.belongs()).count();
         let machine = Rc::clone(&self.machines[self.random.usize(..count)]);
-        self.inflict(world, fault, machine);
+        self.inject(world, fault, machine);
     }
 
     /// Injects a sudden fault into the broker at this address.
-    pub(super) fn strike_at(&mut self, world: &World, broker: SocketAddr) {
+    pub(super) fn inject_at(&mut self, world: &World, broker: SocketAddr) {
         let fault = SUDDEN[self.random.usize(..SUDDEN.len())];
-        self.inflict(world, fault, self.machine_at(broker));
+        self.inject(world, fault, self.machine_at(broker));
     }
 
     /// Injects `fault` into this broker, if possible.
-    pub(super) fn inflict(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
+    pub(super) fn inject(&mut self, world: &World, fault: Fault, machine: Rc<Machine>) {
         if fault == Fault::AddedBroker {
             return self.add_broker(world);
         }
@@ -247,12 +247,12 @@ impl Nemesis {
                 });
             }
             Fault::Stop => {
-                machine.begin_to_stop(world);
+                machine.begin_shutdown(world);
                 let start_at = world.age() + self.up_to(2_000);
                 self.stopping.push((start_at, machine));
             }
             Fault::Restart => {
-                machine.begin_to_stop(world);
+                machine.begin_shutdown(world);
                 self.stopping.push((world.age(), machine));
             }
             Fault::Overload => {
@@ -326,8 +326,12 @@ impl Nemesis {
             Fault::BitRot => {
                 machine.end(world, End::PowerLoss, &mut self.random);
                 let topic = self.rotting.as_deref().unwrap_or_default();
-                self.rot
-                    .extend(Rot::turn(&machine, topic, &self.ledger, &mut self.random));
+                self.rot.extend(BitFlip::turn(
+                    &machine,
+                    topic,
+                    &self.ledger,
+                    &mut self.random,
+                ));
                 self.later(world, 2_500, move |world| machine.start(world));
             }
             Fault::ClockStep => {
@@ -362,7 +366,7 @@ impl Nemesis {
     /// Starts a broker on an unused machine, if one is left.
     fn add_broker(&mut self, world: &World) {
         let mut machines = self.machines.iter();
-        if let Some(spare) = machines.find(|machine| !machine.has_lived()) {
+        if let Some(spare) = machines.find(|machine| !machine.has_ever_run()) {
             spare.start(world);
             self.note(Fault::AddedBroker);
         }
@@ -380,7 +384,7 @@ impl Nemesis {
         for rot in std::mem::take(&mut self.rot) {
             let machine = Rc::clone(&rot.machine);
             machine.end(world, End::Kill, &mut self.random);
-            rot.turn_back();
+            rot.restore_bit();
         }
         for machine in self.machines.iter().filter(|machine| machine.belongs()) {
             world.resume(machine.process);

@@ -81,7 +81,7 @@ impl Operator {
         while !self.setting.is_quiet.get() {
             let _ = match self.setting.client.describe().await {
                 Some(cluster) if random().is_multiple_of(2) => self.reassign(&cluster).await,
-                _ => self.toss().await,
+                _ => self.move_leadership().await,
             };
             sleep(Duration::from_millis(random() % PAUSE_MS)).await;
         }
@@ -92,14 +92,14 @@ impl Operator {
         match random() % 16 {
             0..=2 => self.reassign(&cluster).await,
             3 => self.elect().await,
-            4..=7 => self.toss().await,
+            4..=7 => self.move_leadership().await,
             8 => self.change_voters(&cluster, true).await,
             9..=10 => self.change_voters(&cluster, false).await,
             11..=12 => self.decommission(&cluster).await,
             13 => self.setting.client.compare().await,
             _ => self.delete().await,
         }?;
-        self.strike_off(&cluster).await
+        self.unregister(&cluster).await
     }
 
     async fn call(&self, request: ClusterAsk, what: Fault) -> Option<()> {
@@ -142,7 +142,7 @@ impl Operator {
         self.call(request, Fault::MovedLeaders).await
     }
 
-    async fn toss(&self) -> Option<()> {
+    async fn move_leadership(&self) -> Option<()> {
         let name = self.setting.topic;
         let topic = self.setting.client.native_metadata(name).await?;
         let log = log_of(topic.topics.first()?, random());
@@ -158,7 +158,7 @@ impl Operator {
             .iter()
             .position(|id| held.leader.broker == Some(*id))?;
         replicas.swap(0, leader);
-        toss(&self.setting, log, replicas).await
+        move_leadership(&self.setting, log, replicas).await
     }
 
     async fn change_voters(&self, cluster: &ClusterDescription, votes: bool) -> Option<()> {
@@ -210,7 +210,7 @@ impl Operator {
     }
 
     /// Unregisters a stopped broker that has no replicas.
-    async fn strike_off(&self, cluster: &ClusterDescription) -> Option<()> {
+    async fn unregister(&self, cluster: &ClusterDescription) -> Option<()> {
         let mut brokers = cluster.brokers.iter();
         let is_gone = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
         let broker = brokers.find(is_gone)?.info.id;
@@ -243,7 +243,7 @@ impl Operator {
 
 /// Moves a partition's leadership to the second of these replicas and back to the first, the
 /// current leader, so that operations from its previous leader epoch complete in the new one.
-pub(super) async fn toss(
+pub(super) async fn move_leadership(
     setting: &ClientContext,
     log: LogId,
     mut replicas: Vec<BrokerId>,

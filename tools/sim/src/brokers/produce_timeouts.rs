@@ -105,7 +105,7 @@ fn while_suspended(
     followers.clone().for_each(|(it, _)| world.pause(it));
     world.run_for(suspension);
     followers.for_each(|(it, _)| world.resume(it));
-    world.run_until(LIMIT, || codes.is_there());
+    world.run_until(LIMIT, || codes.has_result());
     codes.take().expect("the client finishes")
 }
 

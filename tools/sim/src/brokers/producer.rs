@@ -19,7 +19,7 @@ use crate::trace::Violation;
 const INIT_PRODUCER_ID: i16 = 4;
 
 /// The maximum number of batches in flight.
-const UNDER_WAY: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 
 /// The maximum number of records in a batch.
 const RECORDS: u64 = 3;
@@ -69,7 +69,9 @@ impl Producer {
                 Some((_, epoch)) if epoch < newest => pause().await,
                 Some((link, epoch)) => {
                     newest = epoch;
-                    self.setting.ledger.sighted(self.partition, epoch);
+                    self.setting
+                        .ledger
+                        .record_leader_epoch(self.partition, epoch);
                     self.produce(link, stamp, &mut waiting, &mut next).await;
                 }
                 None => pause().await,
@@ -98,9 +100,9 @@ impl Producer {
                     .call(INIT_PRODUCER_ID, request)
                     .await
             };
-            let answer = pending.await;
-            tracing::debug!(producer = self.number, ?answer, "requested a producer id");
-            if let Some(given) = answer
+            let response = pending.await;
+            tracing::debug!(producer = self.number, answer = ?response, "requested a producer id");
+            if let Some(given) = response
                 && given.error_code == 0
             {
                 self.setting
@@ -126,8 +128,8 @@ impl Producer {
     ) {
         let mut sent = 0;
         loop {
-            let most = if self.is_idempotent { UNDER_WAY } else { 1 };
-            while sent < most {
+            let max = if self.is_idempotent { MAX_IN_FLIGHT } else { 1 };
+            while sent < max {
                 if sent == waiting.len() {
                     if self.may_end() {
                         break;
@@ -150,8 +152,8 @@ impl Producer {
             }
             let response = match link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await {
                 Ok(response) => response,
-                Err(why) => {
-                    self.setting.unanswered(why, "a producer");
+                Err(reason) => {
+                    self.setting.unanswered(reason, "a producer");
                     return self.forget_if_unsure(waiting);
                 }
             };

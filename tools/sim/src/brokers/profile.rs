@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The largest `replica.lag.time.max.ms` of any profile. A stalled follower can delay an
 /// acknowledgement for this long.
-pub(super) const LONGEST_LAG_MS: u32 = 30_000;
+pub(super) const MAX_LAG_MS: u32 = 30_000;
 
 /// The extra bytes in a long record. Twenty such records fill a small shard's memory.
 pub(super) const LONG: usize = 25_000;
@@ -51,7 +51,7 @@ impl Profile {
             has_passing_topics: one_in(4),
             strikes_coordinators: one_in(3),
             deletes_cached: one_in(4),
-            lag_ms: [300, 1_200, LONGEST_LAG_MS][random.usize(..3)],
+            lag_ms: [300, 1_200, MAX_LAG_MS][random.usize(..3)],
             slow_disks: Duration::from_millis([0, 0, 10, 50][random.usize(..4)]),
             fault_every_ms: random.u64(600..1_800),
         }

@@ -78,12 +78,12 @@ impl QuorumRequests {
             .map(|it| it.info.id)
             .filter(|id| voters.contains(id) || !state.removal_requested.contains(id));
         // Two voters tolerate no more failures than one.
-        let least = match could.count().min(TARGET) {
+        let min = match could.count().min(TARGET) {
             2 => 1,
             count => count,
         };
         // A lost voter may return while another replaces it.
-        let is_well = (least..=state.wanted + 1).contains(&voters.len());
+        let is_well = (min..=state.wanted + 1).contains(&voters.len());
         (!is_well).then(|| format!("the voters are {voters:?}"))
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn sample(setting: ClientContext, partitions: i32) {
             let mut from = random() % end;
             if let Some(mut link) = Link::connect(broker, &setting.client.name).await {
                 for _ in 0..4 {
-                    match look(&setting, &mut link, partition, from, Duration::ZERO).await {
+                    match fetch_once(&setting, &mut link, partition, from, Duration::ZERO).await {
                         Some(next) if next > from => from = next,
                         _ => break,
                     }
@@ -71,7 +71,7 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
         ledger.acknowledged_end(partition),
     );
     while from < end {
-        let question = FetchParams {
+        let query = FetchParams {
             topic: setting.topic,
             partition,
             from,
@@ -82,7 +82,7 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
         };
         let pending = async {
             let mut link = Link::connect(broker, &setting.client.name).await?;
-            let data = partition_of(link.call(FETCH, question.request()).await?)?;
+            let data = partition_of(link.call(FETCH, query.request()).await?)?;
             (data.error_code == 0).then_some(data)
         };
         let Some(data) = pending.await else {
@@ -103,9 +103,9 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
                 }
                 from = fetched.next;
             }
-            Err(Violation(why)) => {
-                let why = format!("partition {partition} at {broker}: {why}");
-                return setting.note(Err(Violation(why)));
+            Err(Violation(reason)) => {
+                let reason = format!("partition {partition} at {broker}: {reason}");
+                return setting.note(Err(Violation(reason)));
             }
         }
     }
@@ -118,7 +118,9 @@ async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
             link = Link::connect(broker, &setting.client.name).await;
         }
         let next = match &mut link {
-            Some(link) => look(setting, link, partition, from, setting.final_fetch_wait).await,
+            Some(link) => {
+                fetch_once(setting, link, partition, from, setting.final_fetch_wait).await
+            }
             None => None,
         };
         match next {
@@ -129,14 +131,14 @@ async fn read_all(setting: &ClientContext, broker: SocketAddr, partition: i32) {
 }
 
 /// Fetches once and returns the next offset.
-async fn look(
+async fn fetch_once(
     setting: &ClientContext,
     link: &mut Link,
     partition: i32,
     from: u64,
     wait: Duration,
 ) -> Option<u64> {
-    let question = FetchParams {
+    let query = FetchParams {
         topic: setting.topic,
         partition,
         from,
@@ -145,7 +147,7 @@ async fn look(
         max_bytes: i32::try_from(500 + random() % 50_000).unwrap_or(500),
         wait,
     };
-    let data = partition_of(link.call(FETCH, question.request()).await?)?;
+    let data = partition_of(link.call(FETCH, query.request()).await?)?;
     if data.error_code != 0 {
         return None;
     }
@@ -156,9 +158,9 @@ async fn look(
     });
     match compared {
         Ok(next) => Some(next),
-        Err(Violation(why)) => {
-            let why = format!("{why} (at {})", link.to());
-            setting.note(Err(Violation(why)));
+        Err(Violation(reason)) => {
+            let reason = format!("{reason} (at {})", link.to());
+            setting.note(Err(Violation(reason)));
             None
         }
     }

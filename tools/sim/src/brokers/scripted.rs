@@ -65,7 +65,7 @@ impl ScriptedCluster {
         work: impl Future<Output = T> + 'static,
     ) -> T {
         let outcome = self.spawn(work);
-        self.world.run_until(limit, || outcome.is_there());
+        self.world.run_until(limit, || outcome.has_result());
         outcome.take().expect("the client finishes")
     }
 }

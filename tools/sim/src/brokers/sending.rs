@@ -19,7 +19,7 @@ pub(super) struct Batch {
 }
 
 /// The transaction and protocol version with which batches are sent.
-pub(super) struct Terms<'a> {
+pub(super) struct SendParams<'a> {
     pub(super) transactional_id: &'a str,
     /// The stamp of the producer's first batch.
     pub(super) stamp: ProducerStamp,
@@ -46,7 +46,7 @@ impl PendingBatches {
     }
 
     /// Sends all remaining batches, unless they are already in flight.
-    pub(super) async fn send(&mut self, setting: &ClientContext, terms: &Terms<'_>) {
+    pub(super) async fn send(&mut self, setting: &ClientContext, terms: &SendParams<'_>) {
         if self.link.is_some() || self.batches.is_empty() {
             return;
         }
@@ -86,8 +86,8 @@ impl PendingBatches {
         while let Some(batch) = self.batches.front() {
             let response = match link.receive::<ProduceRequest>(version, UNANSWERED).await {
                 Ok(response) => response,
-                Err(why) => {
-                    setting.unanswered(why, "a transactional producer");
+                Err(reason) => {
+                    setting.unanswered(reason, "a transactional producer");
                     return Ok(());
                 }
             };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::client::{Client, NoAnswer};
+use super::client::{Client, NoResponse};
 use super::faults::Faults;
 use super::groups::Groups;
 use super::ledger::Ledger;
@@ -78,8 +78,8 @@ impl ClientContext {
 
     /// Handles a missing response after a timeout. This is a violation unless the connection was
     /// lost.
-    pub(super) fn unanswered(&self, why: NoAnswer, client_name: &str) {
-        if why == NoAnswer::Silence {
+    pub(super) fn unanswered(&self, reason: NoResponse, client_name: &str) {
+        if reason == NoResponse::Silence {
             let violation =
                 format!("{client_name} got no response, although its connection is intact");
             self.ledger.note(Err(Violation(violation)));

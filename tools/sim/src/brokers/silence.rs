@@ -15,7 +15,7 @@ const SETTLES: Duration = Duration::from_secs(2);
 const LISTENS: Duration = Duration::from_secs(2);
 
 /// The maximum task polls per broker per second.
-const MOST_STEPS: u64 = 2_000;
+const MAX_STEPS: u64 = 2_000;
 
 impl History {
     /// Stops all clients and checks that the brokers are idle.
@@ -30,7 +30,7 @@ impl History {
         let brokers = self.brokers() as u64;
         tracing::debug!(steps, brokers, "steps in one idle second");
         ensure!(
-            steps <= brokers * MOST_STEPS,
+            steps <= brokers * MAX_STEPS,
             "{brokers} idle brokers take {steps} steps per second"
         );
         Ok(())

@@ -15,7 +15,7 @@ use millrace_runtime::{elapsed, now, sleep};
 
 use super::client::{Link, METADATA, PRODUCE, pause};
 use super::faults::Fault;
-use super::history::{History, LOOK};
+use super::history::{CHECK_INTERVAL, History};
 use super::machine::Machine;
 use super::setting::ClientContext;
 use super::steady_transactions;
@@ -156,7 +156,7 @@ impl History {
         }
         let mut sets = InSyncSets::default();
         self.watch(HEALTHY, &mut sets)?;
-        let (began, retries) = (self.world.age(), producers.retries.get());
+        let (started_at, retries) = (self.world.age(), producers.retries.get());
         self.begin_trial(trial, faulty, other, &producers);
         self.watch(
             if trial == Trial::QuietPeriod {
@@ -176,11 +176,11 @@ impl History {
                 "{trial:?}: not all replicas are back in sync: {:?}",
                 sets.newest
             );
-            self.watch(LOOK, &mut sets)?;
+            self.watch(CHECK_INTERVAL, &mut sets)?;
         }
         self.watch(HEALTHY, &mut sets)?;
         let longest = producers
-            .waits_in(began..Duration::MAX, self.world.age())
+            .waits_in(started_at..Duration::MAX, self.world.age())
             .pop();
         let longest = longest.unwrap_or_default();
         let bound = trial.bound() + u32::from(has_transactions) * TRANSACTION_EXTRA;
@@ -189,9 +189,9 @@ impl History {
             "{trial:?} on broker {}: a producer waited {longest:?}",
             faulty.id
         );
-        let most = u32::from(trial.has_victim());
+        let max = u32::from(trial.has_victim());
         ensure!(
-            sets.shrinks.values().all(|count| *count <= most),
+            sets.shrinks.values().all(|count| *count <= max),
             "{trial:?}: in-sync sets shrank {:?} times",
             sets.shrinks
         );
@@ -206,8 +206,8 @@ impl History {
                 waits.get(waits.len() / 2).copied().unwrap_or(Duration::MAX)
             };
             let (healthy, slow) = (
-                median(Duration::ZERO..began),
-                median(began + SLOW_DISK_SETTLES..ended),
+                median(Duration::ZERO..started_at),
+                median(started_at + SLOW_DISK_SETTLES..ended),
             );
             ensure!(
                 slow <= 2 * healthy,
@@ -274,7 +274,7 @@ impl History {
     fn watch(&self, time: Duration, sets: &mut InSyncSets) -> Result<(), Violation> {
         let end = self.world.age() + time;
         while self.world.age() < end {
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
             let topic = self.setting.topic;
             for replica in self.machines.iter().flat_map(|it| it.replicas(topic)) {
                 let (partition, state) = (replica.log.partition, replica.state);

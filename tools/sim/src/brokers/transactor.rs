@@ -19,7 +19,7 @@ use super::client::CoordinatorType;
 use super::coordinator::Coordinator;
 use super::producer::request;
 use super::requests;
-use super::sending::{Batch, PendingBatches, Terms};
+use super::sending::{Batch, PendingBatches, SendParams};
 use super::setting::{ClientContext, TOPIC};
 use super::transactions::Name;
 use crate::trace::Violation;
@@ -31,7 +31,7 @@ const OFFSET_COMMIT: i16 = 7;
 const OFFSET_FETCH: i16 = 7;
 
 /// The minimum transaction timeout, and the maximum random addition to it.
-const SHORTEST_TIMEOUT: Duration = Duration::from_millis(2_500);
+const MIN_TIMEOUT: Duration = Duration::from_millis(2_500);
 const LONGER_MS: u64 = 2_000;
 
 /// The longest pause within a transaction that is meant to commit in time.
@@ -139,7 +139,7 @@ impl Transactor {
             partitions,
             number,
             flow,
-            timeout: SHORTEST_TIMEOUT,
+            timeout: MIN_TIMEOUT,
             coordinator: Coordinator::new(client, CoordinatorType::Transactions, &id),
             group: Coordinator::new(client, CoordinatorType::Group, &id),
             identity: Identity { id: -1, epoch: -1 },
@@ -156,9 +156,9 @@ impl Transactor {
         while !self.setting.is_quiet.get() {
             let sequence = self.sequences.get(&0).copied().unwrap_or(0);
             let before = (self.identity, sequence);
-            self.timeout = SHORTEST_TIMEOUT + Duration::from_millis(random() % LONGER_MS);
+            self.timeout = MIN_TIMEOUT + Duration::from_millis(random() % LONGER_MS);
             self.begin(Identity { id: -1, epoch: -1 }).await;
-            self.look_at_offset().await;
+            self.check_stable_offset().await;
             self.ghost = Some(before).filter(|(before, _)| before.id >= 0);
             if random().is_multiple_of(8) {
                 self.act_as_zombie().await;
@@ -169,7 +169,7 @@ impl Transactor {
             self.coordinator.forget();
             self.group.forget();
         }
-        self.look_at_offset().await;
+        self.check_stable_offset().await;
     }
 
     fn violate(&self, what: &str) {
@@ -228,7 +228,7 @@ impl Transactor {
             let request = self.end_request(self.identity, true);
             let coordinator = self.coordinator.broker();
             self.coordinator.send_only(self.flow.end(), request).await;
-            self.strike(coordinator).await;
+            self.inject_fault(coordinator).await;
             return NextStep::Reinitializes;
         }
         self.end(name, plan != Plan::Abort, started_at).await
@@ -245,7 +245,7 @@ impl Transactor {
 
     /// Occasionally requests an immediate fault in the broker that has just acted, before other
     /// brokers may know of the action.
-    async fn strike(&self, broker: Option<SocketAddr>) {
+    async fn inject_fault(&self, broker: Option<SocketAddr>) {
         if random().is_multiple_of(16) {
             sleep(Duration::from_micros(random() % 3_000)).await;
             self.setting.fault_target.set(broker);
@@ -287,12 +287,12 @@ impl Transactor {
             self.setting.transactions.record_commit_request(name);
         }
         let request = self.end_request(self.identity, commits);
-        let (answer, code) = self.coordinator.call(self.flow.end(), request).await;
+        let (response, code) = self.coordinator.call(self.flow.end(), request).await;
         tracing::debug!(?name, commits, ?code, "a transaction ends");
-        let Response::EndTxn(ended) = answer else {
-            panic!("expected an EndTxn response, got {answer:?}");
+        let Response::EndTxn(ended) = response else {
+            panic!("expected an EndTxn response, got {response:?}");
         };
-        self.strike(self.coordinator.broker()).await;
+        self.inject_fault(self.coordinator.broker()).await;
         let is_done = code == ErrorCode::None;
         self.setting.transactions.ended(name, is_done && commits);
         if !is_done {
@@ -304,7 +304,7 @@ impl Transactor {
             self.become_next(ended.producer_id, ended.producer_epoch);
         }
         if commits && random().is_multiple_of(4) {
-            self.look_at_offset().await;
+            self.check_stable_offset().await;
         }
         NextStep::GoesOn
     }
@@ -362,7 +362,7 @@ impl Transactor {
             });
             sendings.push(PendingBatches::new(partition, batches.collect()));
         }
-        let terms = Terms {
+        let terms = SendParams {
             transactional_id: &self.id,
             stamp: self.identity.stamp(),
             version: self.flow.produce(),
@@ -426,16 +426,16 @@ impl Transactor {
             ..TxnOffsetCommitRequest::default()
         };
         done(self.group.call(self.flow.commit_offset(), request).await)?;
-        self.strike(self.group.broker()).await;
+        self.inject_fault(self.group.broker()).await;
         if random().is_multiple_of(8) {
-            self.commit_beside().await;
+            self.commit_outside_transaction().await;
         }
         Ok(())
     }
 
     /// Commits a group offset outside the transaction, superseding the pending one. The checker
     /// treats it as a committed transaction with its own number.
-    async fn commit_beside(&mut self) {
+    async fn commit_outside_transaction(&mut self) {
         let name = self.next_name();
         let offset = i64::try_from(name.number).expect("the count is small");
         let request = requests::offset_commit(&self.id, TOPIC, [0], offset);
@@ -448,7 +448,7 @@ impl Transactor {
     }
 
     /// Fetches and checks the group's stable offset.
-    async fn look_at_offset(&mut self) {
+    async fn check_stable_offset(&mut self) {
         let request = OffsetFetchRequest {
             require_stable: true,
             ..requests::offset_fetch(&self.id, TOPIC, 1)
@@ -490,10 +490,10 @@ impl Transactor {
             Some(stamp),
             records,
         );
-        if let Some(Response::Produce(answer)) = link
+        if let Some(Response::Produce(response)) = link
             .exchange(self.flow.produce(), &request.into(), CLOCKS)
             .await
-            && answer.responses[0].partition_responses[0].error_code == 0
+            && response.responses[0].partition_responses[0].error_code == 0
         {
             self.violate("writes although another producer has taken its id");
         }

@@ -12,7 +12,7 @@ use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
 use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 
-use super::client::{NoAnswer, PRODUCE, UNANSWERED, pause, retry, within};
+use super::client::{NoResponse, PRODUCE, UNANSWERED, pause, retry, within};
 use super::machine::Machine;
 use super::native::{Leader, Opened, READ_LEN};
 use super::requests;
@@ -21,14 +21,14 @@ use super::topics::{code_of, produce_filler, try_create, try_delete};
 use crate::trace::{Violation, ensure};
 
 /// The number of batches in flight to a topic that is about to be deleted.
-const UNDER_WAY: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 
 /// The client's name in violation messages.
 const WRITER: &str = "a producer to a deleted topic";
 
 /// Repeatedly creates a topic and deletes it while writing to it over either protocol, until the
 /// quiet phase.
-pub(super) async fn come_and_go(setting: ClientContext) {
+pub(super) async fn create_and_delete(setting: ClientContext) {
     let client = &setting.client;
     for number in 0.. {
         let name = format!("passing-{number}");
@@ -61,20 +61,20 @@ pub(super) async fn come_and_go(setting: ClientContext) {
 
 /// The maximum number of batches per topic. The topic may survive, because a broker that did not
 /// know it yet may have reported it as deleted.
-const MOST_BATCHES: usize = 200;
+const MAX_BATCHES: usize = 200;
 
 /// Keeps several batches in flight until one is rejected.
 async fn write(setting: &ClientContext, name: &str) -> Option<()> {
     let (mut link, _) = setting.client.leader(name, 0).await?;
     let request = produce_filler(name, 0, 1).into();
-    for sent in 1..=MOST_BATCHES {
+    for sent in 1..=MAX_BATCHES {
         link.send(PRODUCE, &request).await?;
-        if sent < UNDER_WAY {
+        if sent < MAX_IN_FLIGHT {
             continue;
         }
         let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
         let response = response
-            .map_err(|why| setting.unanswered(why, WRITER))
+            .map_err(|reason| setting.unanswered(reason, WRITER))
             .ok()?;
         (code_of(&response) == ErrorCode::None).then_some(())?;
     }
@@ -95,24 +95,24 @@ async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
     added.expect("one record fits in a batch");
     let built = builder.build_frame(log, &BatchSpec::default(), &mut frame);
     built.expect("the batch has a record");
-    let (mut acks, mut under_way, mut sent) = (AckReader::new(rest), 0, 0);
+    let (mut acks, mut in_flight, mut sent) = (AckReader::new(rest), 0, 0);
     loop {
         // A broker that stops reading must still respond to what it has read, or end the stream.
-        while under_way < UNDER_WAY && sent < MOST_BATCHES && send.write(&frame).await.is_ok() {
-            (under_way, sent) = (under_way + 1, sent + 1);
+        while in_flight < MAX_IN_FLIGHT && sent < MAX_BATCHES && send.write(&frame).await.is_ok() {
+            (in_flight, sent) = (in_flight + 1, sent + 1);
         }
-        if under_way == 0 {
+        if in_flight == 0 {
             return Some(());
         }
         let read = async { Some(recv.read(READ_LEN).await) };
         let Some(read) = within(UNANSWERED, read).await else {
-            setting.unanswered(NoAnswer::Silence, WRITER);
+            setting.unanswered(NoResponse::Silence, WRITER);
             return None;
         };
         acks.push(read.ok()??);
         while let Some(ack) = acks.next_ack() {
             (ack.error() == ErrorCode::None).then_some(())?;
-            under_way -= 1;
+            in_flight -= 1;
         }
     }
 }

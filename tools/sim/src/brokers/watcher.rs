@@ -16,7 +16,7 @@ const LIST_OFFSETS: i16 = 6;
 const OFFSET_FOR_LEADER_EPOCH: i16 = 3;
 
 /// The number of queries to a leader before the metadata is refreshed.
-const QUESTIONS: u32 = 8;
+const QUERIES: u32 = 8;
 
 /// The ListOffsets timestamp for the end offset.
 const LATEST: i64 = -1;
@@ -53,7 +53,7 @@ impl Watcher {
     async fn meet(&self) -> Option<(Link, i32)> {
         let Self { setting, partition } = self;
         let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
-        setting.ledger.sighted(*partition, epoch);
+        setting.ledger.record_leader_epoch(*partition, epoch);
         let start = self.start_of(epoch).into();
         let end = requests::list_offsets(setting.topic, [*partition], epoch, LATEST).into();
         link.send(OFFSET_FOR_LEADER_EPOCH, &start).await?;
@@ -73,7 +73,7 @@ impl Watcher {
     }
 
     async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
-        for _ in 0..QUESTIONS {
+        for _ in 0..QUERIES {
             self.rest().await;
             let topic = self.setting.topic;
             let end = offset_at(&mut link, topic, self.partition, epoch, LATEST).await?;

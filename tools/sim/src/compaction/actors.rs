@@ -229,9 +229,9 @@ impl Subject {
         let now = self.world.now();
         let below = {
             let mut ledger = self.ledger.borrow_mut();
-            let mut places = ledger.boundaries(ledger.committed());
-            places.retain(|place| *place <= ledger.kept());
-            let Some(below) = places.get(self.world.below(places.len() as u64) as usize) else {
+            let mut offsets = ledger.boundaries(ledger.committed());
+            offsets.retain(|place| *place <= ledger.kept());
+            let Some(below) = offsets.get(self.world.below(offsets.len() as u64) as usize) else {
                 return Ok(());
             };
             ledger.begin_pass(*below, now.0, self.settings.delete_retention_ms);
@@ -272,8 +272,8 @@ impl Subject {
         }
         let to = {
             let mut ledger = self.ledger.borrow_mut();
-            let places = ledger.boundaries(ledger.committed());
-            let to = places[self.world.below(places.len() as u64) as usize];
+            let offsets = ledger.boundaries(ledger.committed());
+            let to = offsets[self.world.below(offsets.len() as u64) as usize];
             ledger.begin_truncate(to);
             to
         };
@@ -336,8 +336,8 @@ impl Subject {
             return Ok(());
         }
         let may_drop = self.allowed.errors || self.allowed.full;
-        if let Some(Latch::Failed(why)) = self.log.latched() {
-            ensure!(self.allowed.errors, "failed without a fault: {why}");
+        if let Some(Latch::Failed(reason)) = self.log.latched() {
+            ensure!(self.allowed.errors, "failed without a fault: {reason}");
         }
         let (durable, accepted) = (self.log.durable_end().0, self.log.accepted_end().0);
         self.ledger.borrow_mut().seen(durable, accepted, may_drop)

@@ -156,13 +156,13 @@ impl Ledger {
     /// Checks a reopened log that ends at `end`. Returns the offset from which its content is
     /// uncertain; pass those frames to [`Ledger::adopt`].
     pub(super) fn reopened(&mut self, end: u64) -> Result<u64, Violation> {
-        let least = self.truncating.take().unwrap_or(u64::MAX).min(self.kept);
+        let min = self.truncating.take().unwrap_or(u64::MAX).min(self.kept);
         ensure!(
-            end >= least,
-            "lost durable data: ends at {end}, must reach {least}"
+            end >= min,
+            "lost durable data: ends at {end}, must reach {min}"
         );
         // The previous incarnation may have ended before it finished adopting.
-        let open = least.min(self.end());
+        let open = min.min(self.end());
         self.ghosts.extend(self.batches.split_off(&open));
         self.kept = end;
         Ok(open)

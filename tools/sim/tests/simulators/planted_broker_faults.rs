@@ -36,7 +36,7 @@ fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
     let failure =
         failure.unwrap_or_else(|| panic!("it stays unnoticed in {UNTIL_CAUGHT} histories"));
     assert!(
-        is_sound(load, failure.seed),
+        passes_without_faults(load, failure.seed),
         "seed {} fails without it as well",
         failure.seed
     );
@@ -45,7 +45,7 @@ fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
 
 /// Returns whether a history passes without planted faults. The result is shared by faults with the
 /// same seed.
-fn is_sound(load: Load, seed: u64) -> bool {
+fn passes_without_faults(load: Load, seed: u64) -> bool {
     static KNOWN: Mutex<Vec<(Load, u64, bool)>> = Mutex::new(Vec::new());
     let mut all = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     let known = all.iter().find(|(of, at, _)| (*of, *at) == (load, seed));

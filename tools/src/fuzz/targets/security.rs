@@ -58,7 +58,7 @@ fn end_entity(input: &[u8]) {
     for dns_name in [None, Some("client")] {
         let der = original.end_entity(dns_name).der;
         if let Ok(reencoded) = Certificate::parse(&der) {
-            assert!(!reencoded.is_authority());
+            assert!(!reencoded.is_ca());
             assert_eq!(reencoded.subject(), original.subject());
             assert_eq!(reencoded.public_key(), original.public_key());
         }

@@ -78,12 +78,12 @@ impl Rig {
         self.broker.take().unwrap().shutdown().unwrap();
     }
 
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         self.broker = Some(start(&self.config));
     }
 
     /// Returns the error of a restart that is expected to fail.
-    pub fn start_refused(&self) -> StartError {
+    pub fn start_rejected(&self) -> StartError {
         Broker::start(self.config.clone()).unwrap_err()
     }
 

@@ -9,7 +9,7 @@
 //! - DescribeConfigs.
 //! - AlterConfigs, which rejects the same values as Kafka ([`Row::canonical`]).
 //!
-//! A setting that asks for protection is either implemented or refused ([`Row::tolerated`]). It is
+//! A setting that asks for protection is either implemented or rejected ([`Row::tolerated`]). It is
 //! read-only unless dynamic changes take effect too.
 //!
 //! Names, types, defaults and ranges are Kafka's. Where Millrace has a different default, the
@@ -22,7 +22,7 @@ mod row;
 mod share;
 mod topics;
 
-pub use row::{Change, Family, Kind, Legal, Row, Unit};
+pub use row::{Change, Constraint, Family, Kind, Row, Unit};
 
 /// Looks up a broker setting by its Kafka name.
 #[must_use]

@@ -23,7 +23,7 @@ pub struct Row {
     /// Kafka's default, or `None` if the default is null or the setting is required.
     pub default: Option<&'static str>,
     /// Constraints on the value, in addition to its type.
-    pub legal: Legal,
+    pub constraint: Constraint,
     /// The update mode.
     pub change: Change,
     /// Whether Kafka omits the setting from its documentation and from descriptions.
@@ -35,7 +35,7 @@ pub struct Row {
     pub defaults_from: &'static [&'static str],
     /// For a setting that asks for protection and is not implemented: the values, beside the
     /// default and the legal range, that ask for nothing more than the broker does. All others are
-    /// refused.
+    /// rejected.
     pub tolerated: Option<&'static [&'static str]>,
     /// The description, or empty to use that of the family or the configuration key.
     pub help: &'static str,
@@ -66,7 +66,7 @@ pub enum Kind {
 
 /// A constraint on a value, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Legal {
+pub enum Constraint {
     /// No constraint.
     Any,
     /// A number in this inclusive range.
@@ -147,26 +147,27 @@ impl Row {
     /// Returns whether the broker may start with this canonical value although it has no effect.
     #[must_use]
     pub fn tolerates(&self, value: &str) -> bool {
-        let is_in_range = matches!(self.legal, Legal::Within(..)) && self.canonical(value).is_ok();
+        let is_in_range =
+            matches!(self.constraint, Constraint::Within(..)) && self.canonical(value).is_ok();
         self.tolerated.is_none_or(|values| {
             is_in_range || self.default == Some(value) || values.contains(&value)
         })
     }
 
-    fn number(&self, value: &str, least: i64, most: i64) -> Result<String, String> {
-        let (least, most, may_be_minus_one) = match self.legal {
-            Legal::Within(from, to) => (least.max(from), most.min(to), false),
-            Legal::WithinOrMinusOne(from, to) => (from, to, true),
-            Legal::Any | Legal::Of(_) | Legal::OfInAnyCase(_) => (least, most, false),
+    fn number(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
+        let (min, max, may_be_minus_one) = match self.constraint {
+            Constraint::Within(from, to) => (min.max(from), max.min(to), false),
+            Constraint::WithinOrMinusOne(from, to) => (from, to, true),
+            Constraint::Any | Constraint::Of(_) | Constraint::OfInAnyCase(_) => (min, max, false),
         };
         let number = value.parse().ok().or_else(|| self.in_units(value));
         match number {
             Some(-1) if may_be_minus_one => Ok("-1".to_owned()),
-            Some(number) if (least..=most).contains(&number) => Ok(number.to_string()),
-            _ if may_be_minus_one => Err(format!(
-                "must be -1, or a whole number from {least} to {most}"
-            )),
-            _ => Err(format!("must be a whole number from {least} to {most}")),
+            Some(number) if (min..=max).contains(&number) => Ok(number.to_string()),
+            _ if may_be_minus_one => {
+                Err(format!("must be -1, or a whole number from {min} to {max}"))
+            }
+            _ => Err(format!("must be a whole number from {min} to {max}")),
         }
     }
 
@@ -187,11 +188,11 @@ impl Row {
             .parse::<f64>()
             .ok()
             .filter(|number| number.is_finite());
-        match (number, self.legal) {
-            (Some(number), Legal::Within(least, most))
-                if number < least as f64 || number > most as f64 =>
+        match (number, self.constraint) {
+            (Some(number), Constraint::Within(min, max))
+                if number < min as f64 || number > max as f64 =>
             {
-                Err(format!("must be a number from {least} to {most}"))
+                Err(format!("must be a number from {min} to {max}"))
             }
             // Keep the original text, because Java formats large numbers differently from Rust.
             (Some(_), _) => Ok(value.to_owned()),
@@ -211,16 +212,16 @@ impl Row {
     }
 
     fn one(&self, value: &str) -> Result<String, String> {
-        let is_legal = match self.legal {
-            Legal::Of(known) => known.contains(&value),
-            Legal::OfInAnyCase(known) => {
+        let is_legal = match self.constraint {
+            Constraint::Of(known) => known.contains(&value),
+            Constraint::OfInAnyCase(known) => {
                 known.iter().any(|known| known.eq_ignore_ascii_case(value))
             }
-            Legal::Any | Legal::Within(..) | Legal::WithinOrMinusOne(..) => true,
+            Constraint::Any | Constraint::Within(..) | Constraint::WithinOrMinusOne(..) => true,
         };
-        match self.legal {
+        match self.constraint {
             _ if is_legal => Ok(value.to_owned()),
-            Legal::Of(known) | Legal::OfInAnyCase(known) => {
+            Constraint::Of(known) | Constraint::OfInAnyCase(known) => {
                 Err(format!("must be one of {}", known.join(", ")))
             }
             _ => unreachable!("the other constraints accept every string"),
@@ -235,7 +236,7 @@ impl Row {
             name,
             kind,
             default: None,
-            legal: Legal::Any,
+            constraint: Constraint::Any,
             change: Change::ReadOnly,
             is_internal: false,
             alias_of: None,
@@ -252,31 +253,31 @@ impl Row {
     }
 
     /// Sets the minimum.
-    pub(super) const fn from(self, least: i64) -> Self {
-        self.within(least, i64::MAX)
+    pub(super) const fn from(self, min: i64) -> Self {
+        self.within(min, i64::MAX)
     }
 
     /// Sets the minimum and maximum.
-    pub(super) const fn within(mut self, least: i64, most: i64) -> Self {
-        self.legal = Legal::Within(least, most);
+    pub(super) const fn within(mut self, min: i64, max: i64) -> Self {
+        self.constraint = Constraint::Within(min, max);
         self
     }
 
     /// Sets the minimum and maximum, and also allows -1.
-    pub(super) const fn within_or_minus_one(mut self, least: i64, most: i64) -> Self {
-        self.legal = Legal::WithinOrMinusOne(least, most);
+    pub(super) const fn within_or_minus_one(mut self, min: i64, max: i64) -> Self {
+        self.constraint = Constraint::WithinOrMinusOne(min, max);
         self
     }
 
     /// Sets the valid values.
     pub(super) const fn of(mut self, values: &'static [&'static str]) -> Self {
-        self.legal = Legal::Of(values);
+        self.constraint = Constraint::Of(values);
         self
     }
 
     /// Sets the valid values, ignoring case.
     pub(super) const fn of_in_any_case(mut self, values: &'static [&'static str]) -> Self {
-        self.legal = Legal::OfInAnyCase(values);
+        self.constraint = Constraint::OfInAnyCase(values);
         self
     }
 
@@ -310,7 +311,7 @@ impl Row {
         self
     }
 
-    /// Refuses all values but the default, those in the range, and these.
+    /// Rejects all values but the default, those in the range, and these.
     pub(super) const fn only(mut self, values: &'static [&'static str]) -> Self {
         self.tolerated = Some(values);
         self

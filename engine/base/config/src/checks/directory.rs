@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{DirectIo, Facts, Finding, error, warning};
+use super::{DirectIo, Finding, HostInfo, error, warning};
 use crate::config::{Config, DiskMode};
 
 /// Free space below which a warning is reported.
@@ -11,12 +11,12 @@ const LOW_SPACE: u64 = 1 << 30;
 /// Directories that are lost when a container or a systemd service with `PrivateTmp` stops.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
-pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
-    match unusable(facts, &config.data_dir) {
+pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    match unusable(host, &config.data_dir) {
         Some(finding) => findings.push(finding),
-        None => mode(facts, config, findings),
+        None => mode(host, config, findings),
     }
-    if let Some(free) = facts.free_bytes.filter(|free| *free < LOW_SPACE) {
+    if let Some(free) = host.free_bytes.filter(|free| *free < LOW_SPACE) {
         let path = config.data_dir.display();
         findings.push(warning(
             format!("only {} MiB are free in {path}", free >> 20),
@@ -28,9 +28,9 @@ pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Findin
 }
 
 /// Checks that the file system supports the configured `disk.mode`.
-fn mode(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
+fn mode(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     let path = config.data_dir.display();
-    if let (DirectIo::Refused(reason), DiskMode::Direct) = (&facts.direct_io, config.disk_mode) {
+    if let (DirectIo::Rejected(reason), DiskMode::Direct) = (&host.direct_io, config.disk_mode) {
         findings.push(error(
             format!("the file system of {path} does not support direct I/O (O_DIRECT): {reason}"),
             "put --data-dir on ext4 or XFS; for development: --disk-mode buffered",
@@ -46,10 +46,10 @@ fn mode(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
 
 /// Returns the first reason the directory cannot be used. An earlier problem makes the later checks
 /// unreliable.
-fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
+fn unusable(host: &HostInfo, directory: &Path) -> Option<Finding> {
     let path = directory.display();
-    let (user, group) = facts.user;
-    if let Some(kept) = state_kept_instead(facts, directory) {
+    let (user, group) = host.user;
+    if let Some(kept) = state_kept_instead(host, directory) {
         return Some(error(
             format!("{path} is for temporary files: this service would lose its data"),
             format!(
@@ -58,28 +58,28 @@ fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
             ),
         ));
     }
-    if let Some(reason) = &facts.unwritable {
+    if let Some(reason) = &host.unwritable {
         return Some(error(
             format!("data directory {path} cannot be written by user {user}: {reason}"),
-            fix_unwritable(reason, &path.to_string(), facts),
+            fix_unwritable(reason, &path.to_string(), host),
         ));
     }
-    if facts.is_of_kafka {
+    if host.is_of_kafka {
         return Some(error(
             format!("{path} holds the data of Apache Kafka, which this broker does not read"),
             "choose another --data-dir; MirrorMaker copies the topics while both run",
         ));
     }
-    if let Some(kept) = &facts.kept_from_us {
+    if let Some(kept) = &host.inaccessible_file {
         return Some(error(
             format!(
                 "{} belongs to another user, and this broker runs as {user}",
                 kept.display()
             ),
-            format!("sudo chown -R {user}:{group} {path}{}", of_volume(facts)),
+            format!("sudo chown -R {user}:{group} {path}{}", of_volume(host)),
         ));
     }
-    let held = facts.held.as_ref()?;
+    let held = host.held.as_ref()?;
     Some(error(
         held,
         "stop that broker, or choose another --data-dir",
@@ -88,21 +88,21 @@ fn unusable(facts: &Facts, directory: &Path) -> Option<Finding> {
 
 /// Returns the service's state directory if the data directory is temporary and the state directory
 /// is not.
-fn state_kept_instead<'a>(facts: &'a Facts, directory: &Path) -> Option<&'a PathBuf> {
+fn state_kept_instead<'a>(host: &'a HostInfo, directory: &Path) -> Option<&'a PathBuf> {
     let is_temporary = |path: &Path| TEMPORARY.iter().any(|parent| path.starts_with(parent));
-    let state = facts.state_directory.as_ref()?;
+    let state = host.state_directory.as_ref()?;
     (is_temporary(directory) && !is_temporary(state)).then_some(state)
 }
 
 /// Suggests a fix for the operating system error that made the directory unwritable.
-fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
+fn fix_unwritable(reason: &str, path: &str, host: &HostInfo) -> String {
     let is = |errno: i32| reason.contains(&format!("(os error {errno})"));
-    let (user, group) = facts.user;
+    let (user, group) = host.user;
     if is(libc::EEXIST) || is(libc::ENOTDIR) {
         format!("a file is in the way: ls -ld {path}; or another --data-dir")
     } else if is(libc::ENOSPC) || is(libc::EDQUOT) {
         format!("free up space: df -h {path}; df -i {path}; or another --data-dir")
-    } else if is(libc::EROFS) && facts.state_directory.is_some() {
+    } else if is(libc::EROFS) && host.state_directory.is_some() {
         format!(
             "mount a volume for {path} in a container, or set ReadWritePaths={path} in the systemd unit (`systemctl edit millrace`); or another --data-dir"
         )
@@ -113,14 +113,14 @@ fn fix_unwritable(reason: &str, path: &str, facts: &Facts) -> String {
     } else {
         format!(
             "sudo install -d -o {user} -g {group} {path}{}; or another --data-dir",
-            of_volume(facts)
+            of_volume(host)
         )
     }
 }
 
 /// Returns an extra hint for container volumes, because containers have no `sudo`.
-fn of_volume(facts: &Facts) -> &'static str {
-    match facts.state_directory {
+fn of_volume(host: &HostInfo) -> &'static str {
+    match host.state_directory {
         Some(_) => " (for a container volume, run this on the host, or set fsGroup in Kubernetes)",
         None => "",
     }
@@ -136,34 +136,34 @@ mod tests {
 
     #[test]
     fn an_unusable_directory_reports_the_cause() {
-        let held = found(|facts| facts.held = Some("in use (process 42)".to_owned()));
+        let held = found(|host| host.held = Some("in use (process 42)".to_owned()));
         assert_one(&held, Severity::Error, &["process 42"]);
-        let foreign = found(|facts| facts.is_of_kafka = true);
+        let foreign = found(|host| host.is_of_kafka = true);
         assert_one(&foreign, Severity::Error, &["Apache Kafka", "MirrorMaker"]);
-        let full = found(|facts| facts.free_bytes = Some(5 << 20));
+        let full = found(|host| host.free_bytes = Some(5 << 20));
         assert_one(&full, Severity::Warning, &["5 MiB"]);
     }
 
     #[test]
     fn a_directory_of_another_user_reports_the_command_to_fix_it() {
-        let refuse = |facts: &mut Facts| {
-            facts.unwritable = Some("Permission denied (os error 13)".to_owned());
+        let reject = |host: &mut HostInfo| {
+            host.unwritable = Some("Permission denied (os error 13)".to_owned());
         };
         let parts = [
             "./data",
             "Permission denied",
             "install -d -o 65532 -g 65532 ./data;",
         ];
-        assert_one(&found(refuse), Severity::Error, &parts);
-        let in_a_container = found(|facts| {
-            refuse(facts);
-            facts.state_directory = Some("/var/lib/millrace".into());
+        assert_one(&found(reject), Severity::Error, &parts);
+        let in_a_container = found(|host| {
+            reject(host);
+            host.state_directory = Some("/var/lib/millrace".into());
         });
         assert_one(&in_a_container, Severity::Error, &["volume", "fsGroup"]);
         // The same permissions also prevent checking whether another broker holds the lock.
-        let left_by_root = found(|facts| {
-            facts.kept_from_us = Some("./data/lock".into());
-            facts.held = Some("cannot open ./data/lock".to_owned());
+        let left_by_root = found(|host| {
+            host.inaccessible_file = Some("./data/lock".into());
+            host.held = Some("cannot open ./data/lock".to_owned());
         });
         let parts = [
             "./data/lock belongs to another",
@@ -176,8 +176,8 @@ mod tests {
     fn a_service_requires_a_persistent_data_directory() {
         let with = |directory: &str, state: Option<&str>| {
             let layers = Layers::default().flag("data.dir", directory).unwrap();
-            found_with(layers, |facts| {
-                facts.state_directory = state.map(PathBuf::from)
+            found_with(layers, |host| {
+                host.state_directory = state.map(PathBuf::from)
             })
         };
         let state = Some("/var/lib/millrace");
@@ -190,15 +190,15 @@ mod tests {
 
     #[test]
     fn missing_direct_io_suggests_buffered_mode() {
-        let refuse = |facts: &mut Facts| facts.direct_io = DirectIo::Refused("EINVAL".to_owned());
+        let reject = |host: &mut HostInfo| host.direct_io = DirectIo::Rejected("EINVAL".to_owned());
         assert_one(
-            &found(refuse),
+            &found(reject),
             Severity::Error,
             &["EINVAL", "--disk-mode buffered"],
         );
         let buffered = Layers::default().flag("disk.mode", "buffered").unwrap();
         assert_one(
-            &found_with(buffered, refuse),
+            &found_with(buffered, reject),
             Severity::Warning,
             &["for development"],
         );

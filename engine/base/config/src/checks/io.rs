@@ -1,8 +1,8 @@
 //! Selects the shards' runtime: io_uring if the host allows it, otherwise the portable runtime.
 
-use millrace_runtime::{Kind, Lacking};
+use millrace_runtime::{Kind, UnavailableReason};
 
-use super::{Facts, Finding, error, facts, warning};
+use super::{Finding, HostInfo, error, host_info, warning};
 use crate::config::{Config, Io};
 
 /// Instructions for allowing io_uring in a container without disabling its seccomp filter.
@@ -13,7 +13,7 @@ const LET_IO_URING_IN: &str = "in a container: millrace check --seccomp >millrac
 const MIN_LOCKED_MEMORY: u64 = 512 << 10;
 
 /// The reason io_uring is unavailable, and the fix.
-struct Obstacle {
+struct UringUnavailable {
     problem: String,
     fix: String,
 }
@@ -21,7 +21,7 @@ struct Obstacle {
 /// Returns the runtime that a broker with this configuration would use on this host.
 #[must_use]
 pub fn runtime(config: &Config) -> Kind {
-    let locked = facts::resource_limit(libc::RLIMIT_MEMLOCK).soft;
+    let locked = host_info::resource_limit(libc::RLIMIT_MEMLOCK).soft;
     match config.io {
         Io::Uring => Kind::Uring,
         Io::Portable => Kind::Portable,
@@ -33,8 +33,8 @@ pub fn runtime(config: &Config) -> Kind {
     }
 }
 
-pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
-    let Some(Obstacle { problem, fix }) = obstacle(facts) else {
+pub(super) fn evaluate(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    let Some(UringUnavailable { problem, fix }) = blocker(host) else {
         return;
     };
     match config.io {
@@ -50,44 +50,46 @@ pub(super) fn evaluate(facts: &Facts, config: &Config, findings: &mut Vec<Findin
     }
 }
 
-fn obstacle(facts: &Facts) -> Option<Obstacle> {
-    let kernel = &facts.kernel;
-    let obstacle = |problem: String, fix: &str| {
+fn blocker(host: &HostInfo) -> Option<UringUnavailable> {
+    let kernel = &host.kernel;
+    let blocker = |problem: String, fix: &str| {
         let fix = fix.to_owned();
-        Some(Obstacle { problem, fix })
+        Some(UringUnavailable { problem, fix })
     };
-    let Some(lacking) = &facts.io_uring else {
-        return locked_memory(facts);
+    let Some(lacking) = &host.io_uring else {
+        return locked_memory(host);
     };
     match lacking {
-        Lacking::Operations(missing) => obstacle(
+        UnavailableReason::Operations(missing) => blocker(
             format!(
                 "kernel {kernel} lacks the io_uring operations {}",
                 missing.join(", ")
             ),
             "run Linux 5.8 or later",
         ),
-        Lacking::Refused(_) if facts.io_uring_disabled.is_some_and(|level| level > 0) => obstacle(
-            format!(
-                "io_uring is switched off (kernel.io_uring_disabled is {})",
-                facts.io_uring_disabled.unwrap_or_default()
-            ),
-            "sudo sysctl -w kernel.io_uring_disabled=0",
-        ),
-        Lacking::Refused(libc::ENOSYS) => obstacle(
+        UnavailableReason::Rejected(_) if host.io_uring_disabled.is_some_and(|level| level > 0) => {
+            blocker(
+                format!(
+                    "io_uring is switched off (kernel.io_uring_disabled is {})",
+                    host.io_uring_disabled.unwrap_or_default()
+                ),
+                "sudo sysctl -w kernel.io_uring_disabled=0",
+            )
+        }
+        UnavailableReason::Rejected(libc::ENOSYS) => blocker(
             format!("kernel {kernel} has no io_uring, or a seccomp filter hides it"),
             &format!("run Linux 5.8 or later; {LET_IO_URING_IN}"),
         ),
-        Lacking::Refused(libc::EPERM | libc::EACCES) => obstacle(
+        UnavailableReason::Rejected(libc::EPERM | libc::EACCES) => blocker(
             "io_uring is not permitted (a seccomp filter or a security module refuses it)"
                 .to_owned(),
             LET_IO_URING_IN,
         ),
-        Lacking::Refused(libc::ENOMEM) => obstacle(
+        UnavailableReason::Rejected(libc::ENOMEM) => blocker(
             "no memory can be locked for an io_uring".to_owned(),
             "ulimit -l 65536 (in a systemd unit: LimitMEMLOCK=64M)",
         ),
-        Lacking::Refused(errno) => obstacle(
+        UnavailableReason::Rejected(errno) => blocker(
             format!(
                 "io_uring cannot be used ({})",
                 std::io::Error::from_raw_os_error(*errno)
@@ -97,9 +99,9 @@ fn obstacle(facts: &Facts) -> Option<Obstacle> {
     }
 }
 
-fn locked_memory(facts: &Facts) -> Option<Obstacle> {
-    let limit = facts.locked_memory.soft;
-    (limit < MIN_LOCKED_MEMORY).then(|| Obstacle {
+fn locked_memory(host: &HostInfo) -> Option<UringUnavailable> {
+    let limit = host.locked_memory.soft;
+    (limit < MIN_LOCKED_MEMORY).then(|| UringUnavailable {
         problem: format!(
             "only {limit} bytes of memory can be locked, io_uring needs {MIN_LOCKED_MEMORY}"
         ),
@@ -118,9 +120,9 @@ mod tests {
 
     #[test]
     fn missing_io_uring_is_not_fatal_and_has_a_remedy() {
-        let switched_off = found(|facts| {
-            facts.io_uring = Some(Lacking::Refused(libc::EPERM));
-            facts.io_uring_disabled = Some(2);
+        let switched_off = found(|host| {
+            host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM));
+            host.io_uring_disabled = Some(2);
         });
         let fix = "sysctl -w kernel.io_uring_disabled=0";
         assert_one(
@@ -128,29 +130,30 @@ mod tests {
             Severity::Warning,
             &["is 2", "runs without it", fix],
         );
-        let seccomp = found(|facts| facts.io_uring = Some(Lacking::Refused(libc::EPERM)));
+        let seccomp = found(|host| host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM)));
         let parts = ["millrace check --seccomp", "seccomp=millrace-seccomp.json"];
         assert_one(&seccomp, Severity::Warning, &parts);
-        let old = found(|facts| {
-            facts.kernel = "5.4.0".to_owned();
-            facts.io_uring = Some(Lacking::Operations(vec!["openat", "statx"]));
+        let old = found(|host| {
+            host.kernel = "5.4.0".to_owned();
+            host.io_uring = Some(UnavailableReason::Operations(vec!["openat", "statx"]));
         });
         let parts = ["5.4.0", "openat, statx", "Linux 5.8"];
         assert_one(&old, Severity::Warning, &parts);
-        let locked = found(|facts| facts.locked_memory.soft = 64 << 10);
+        let locked = found(|host| host.locked_memory.soft = 64 << 10);
         let parts = ["65536 bytes", "ulimit -l", "LimitMEMLOCK"];
         assert_one(&locked, Severity::Warning, &parts);
     }
 
     #[test]
     fn an_explicit_io_uring_choice_is_obeyed() {
-        let refuse = |facts: &mut Facts| facts.io_uring = Some(Lacking::Refused(libc::EPERM));
+        let reject =
+            |host: &mut HostInfo| host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM));
         let with = |io| Layers::default().flag("io", io).unwrap();
         assert_one(
-            &found_with(with("uring"), refuse),
+            &found_with(with("uring"), reject),
             Severity::Error,
             &["not permitted", "io = auto"],
         );
-        assert_eq!(found_with(with("portable"), refuse), []);
+        assert_eq!(found_with(with("portable"), reject), []);
     }
 }

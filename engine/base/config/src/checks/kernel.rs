@@ -88,8 +88,8 @@ impl Kernel {
             .legacy_groups("memory")
             .filter_map(|group| room_of_legacy(&group));
         // A cgroup limit above the host's memory overstates the free memory and is ignored.
-        let least = unified.chain(legacy).min_by_key(|group| group.free);
-        Some(match least {
+        let min = unified.chain(legacy).min_by_key(|group| group.free);
+        Some(match min {
             Some(group) if group.free < machine.free => group,
             _ => machine,
         })
@@ -159,12 +159,12 @@ impl Kernel {
             .find(|mount| mount.join("cgroup.controllers").exists());
         mount
             .into_iter()
-            .flat_map(move |mount| upwards(&mount, path.as_deref()))
+            .flat_map(move |mount| with_ancestors(&mount, path.as_deref()))
     }
 
     fn legacy_groups(&self, controller: &str) -> impl Iterator<Item = PathBuf> {
         let path = self.own_group(|controllers| controllers.split(',').any(|it| it == controller));
-        upwards(&self.root.join(LEGACY).join(controller), path.as_deref()).into_iter()
+        with_ancestors(&self.root.join(LEGACY).join(controller), path.as_deref()).into_iter()
     }
 
     /// Returns the path of the process's cgroup in the hierarchy whose controllers match
@@ -181,7 +181,7 @@ impl Kernel {
 
 /// Returns a cgroup's directory and its ancestors up to the mount point. In a container, the mount
 /// point may be the cgroup itself, and `path` may not exist under it.
-fn upwards(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
+fn with_ancestors(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
     let path = path.unwrap_or_default().trim_start_matches('/');
     let own = match path.split('/').any(|part| part == "..") {
         true => mount.to_owned(),

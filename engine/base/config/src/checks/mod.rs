@@ -1,12 +1,12 @@
 //! Startup checks of the broker's requirements on the host.
 //!
-//! [`Facts::gather`] inspects the system, which takes a few milliseconds, and the pure function
+//! [`HostInfo::gather`] inspects the system, which takes a few milliseconds, and the pure function
 //! [`evaluate`] evaluates the result. Each [`Finding`] states a problem and the command that fixes
 //! it. An error prevents startup, and a warning does not. A nearly full disk is only a warning,
 //! because consumers and deletions must keep working.
 
 mod directory;
-mod facts;
+mod host_info;
 mod io;
 pub mod kernel;
 
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use crate::config::{ByteSize, Config, MemoryLimit, MemorySize, Shortfall};
 
-pub use facts::{DirectIo, Facts, PortInUse, RLimit, raise_limits};
+pub use host_info::{DirectIo, HostInfo, PortInUse, RLimit, raise_limits};
 pub use io::runtime;
 
 /// A seccomp profile for Docker, Podman and Kubernetes. It denies what their default profiles deny
@@ -69,15 +69,15 @@ impl fmt::Display for Finding {
 
 /// Evaluates the facts against the configuration and returns the findings, errors first.
 #[must_use]
-pub fn evaluate(facts: &Facts, config: &Config) -> Vec<Finding> {
+pub fn evaluate(host: &HostInfo, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
-    io::evaluate(facts, config, &mut findings);
-    cores(facts, config, &mut findings);
-    open_files(facts, config, &mut findings);
-    directory::evaluate(facts, config, &mut findings);
-    free_memory(facts, config, &mut findings);
-    ports(facts, &mut findings);
-    socket_buffers(facts, &mut findings);
+    io::evaluate(host, config, &mut findings);
+    cores(host, config, &mut findings);
+    open_files(host, config, &mut findings);
+    directory::evaluate(host, config, &mut findings);
+    free_memory(host, config, &mut findings);
+    ports(host, &mut findings);
+    socket_buffers(host, &mut findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     findings
 }
@@ -111,9 +111,9 @@ fn warning(problem: impl Into<String>, fix: impl Into<String>) -> Finding {
     }
 }
 
-fn cores(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
-    let shards = usize::from(config.cores.shards(facts.cores).get());
-    if shards > facts.cores {
+fn cores(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    let shards = usize::from(config.cores.shards(host.cores).get());
+    if shards > host.cores {
         let of_one = [
             config.shard_memory_bytes,
             config.shard_cache_bytes.at_least(),
@@ -124,7 +124,7 @@ fn cores(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
             format!(
                 "{shards} shards share {} cores and will wait for each other: more of them make the broker slower, \
                  and each takes up to {} MiB of memory and six threads",
-                facts.cores,
+                host.cores,
                 of_one >> 20
             ),
             "--cores all, which is one shard for each core",
@@ -132,8 +132,8 @@ fn cores(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
     }
 }
 
-fn free_memory(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
-    if !facts.knows_free_memory && config.reader_memory_bytes != MemorySize::Bytes(ByteSize(0)) {
+fn free_memory(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    if !host.knows_free_memory && config.reader_memory_bytes != MemorySize::Bytes(ByteSize(0)) {
         findings.push(warning(
             "the free memory is unknown, because /proc/meminfo cannot be read: the read caches cannot grow, and the budgets are not fitted to the machine",
             "remove ProcSubset=pid from the systemd unit, or set reader.memory.bytes = 0",
@@ -153,19 +153,19 @@ pub(crate) fn wanted_open_files(config: &Config, shards: u64) -> u64 {
     (fixed_files(config) + u64::from(config.shard_open_files.get())) * shards
 }
 
-fn open_files(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
-    let limit = facts.open_files.soft;
-    let shards = u64::from(config.cores.shards(facts.cores).get());
-    let least = (fixed_files(config) + MIN_SEGMENT_FILES) * shards;
-    let wanted = wanted_open_files(config, shards);
-    let fix = format!("ulimit -n {wanted} (in a systemd unit: LimitNOFILE={wanted})");
-    if limit < least {
+fn open_files(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
+    let limit = host.open_files.soft;
+    let shards = u64::from(config.cores.shards(host.cores).get());
+    let min = (fixed_files(config) + MIN_SEGMENT_FILES) * shards;
+    let desired = wanted_open_files(config, shards);
+    let fix = format!("ulimit -n {desired} (in a systemd unit: LimitNOFILE={desired})");
+    if limit < min {
         let problem =
-            format!("only {limit} files can be open, {least} are needed for {shards} shards");
+            format!("only {limit} files can be open, {min} are needed for {shards} shards");
         findings.push(error(problem, fix));
-    } else if limit < wanted {
+    } else if limit < desired {
         let problem = format!(
-            "only {limit} files can be open, but {shards} shards with shard.open.files = {} want {wanted}; \
+            "only {limit} files can be open, but {shards} shards with shard.open.files = {} want {desired}; \
              each shard keeps at most {} open",
             config.shard_open_files,
             segment_files(config, shards, limit),
@@ -176,7 +176,7 @@ fn open_files(facts: &Facts, config: &Config, findings: &mut Vec<Finding>) {
 
 /// Returns the process's soft limit on open files.
 pub fn open_files_limit() -> u64 {
-    facts::resource_limit(libc::RLIMIT_NOFILE).soft
+    host_info::resource_limit(libc::RLIMIT_NOFILE).soft
 }
 
 /// Returns the number of segment files that each shard may keep open: the configured number, capped
@@ -186,22 +186,22 @@ pub fn open_segment_files(config: &Config, shards: u64) -> u32 {
     segment_files(
         config,
         shards,
-        facts::resource_limit(libc::RLIMIT_NOFILE).soft,
+        host_info::resource_limit(libc::RLIMIT_NOFILE).soft,
     )
 }
 
-/// Returns the number of Kafka connections that each shard may accept: `wanted`, capped by the
+/// Returns the number of Kafka connections that each shard may accept: `desired`, capped by the
 /// process's open file limit so that clients cannot use up the descriptors that logs need.
 #[must_use]
-pub fn kafka_connections(config: &Config, shards: u64, wanted: usize) -> usize {
-    let limit = facts::resource_limit(libc::RLIMIT_NOFILE).soft;
-    connections(config, shards, limit, wanted)
+pub fn kafka_connections(config: &Config, shards: u64, desired: usize) -> usize {
+    let limit = host_info::resource_limit(libc::RLIMIT_NOFILE).soft;
+    connections(config, shards, limit, desired)
 }
 
-fn connections(config: &Config, shards: u64, limit: u64, wanted: usize) -> usize {
+fn connections(config: &Config, shards: u64, limit: u64, desired: usize) -> usize {
     let segments = u64::from(segment_files(config, shards, limit));
     let left = (limit / shards).saturating_sub(fixed_files(config) + segments);
-    wanted.min(usize::try_from(left).unwrap_or(usize::MAX))
+    desired.min(usize::try_from(left).unwrap_or(usize::MAX))
 }
 
 fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
@@ -234,12 +234,12 @@ fn fix_listener(reason: &str, address: SocketAddr, show: &str, listener: &str) -
     }
 }
 
-fn ports(facts: &Facts, findings: &mut Vec<Finding>) {
+fn ports(host: &HostInfo, findings: &mut Vec<Finding>) {
     for PortInUse {
         listener,
         address,
         reason,
-    } in &facts.ports
+    } in &host.ports
     {
         let protocol = if *listener == "quic" { "udp" } else { "tcp" };
         let show = if *listener == "quic" {
@@ -254,11 +254,11 @@ fn ports(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-fn socket_buffers(facts: &Facts, findings: &mut Vec<Finding>) {
+fn socket_buffers(host: &HostInfo, findings: &mut Vec<Finding>) {
     let small = |limit: Option<u64>| limit.filter(|limit| *limit < WANTED_SOCKET_BUFFER);
     for (name, limit) in [
-        ("net.core.rmem_max", facts.rmem_max),
-        ("net.core.wmem_max", facts.wmem_max),
+        ("net.core.rmem_max", host.rmem_max),
+        ("net.core.wmem_max", host.wmem_max),
     ] {
         if let Some(limit) = small(limit) {
             findings.push(warning(
@@ -275,12 +275,12 @@ mod tests {
     use super::*;
     use crate::config::Layers;
 
-    fn healthy() -> Facts {
+    fn healthy() -> HostInfo {
         let unlimited = RLimit {
             soft: u64::MAX,
             hard: u64::MAX,
         };
-        Facts {
+        HostInfo {
             kernel: "6.12.0".to_owned(),
             cores: 4,
             io_uring: None,
@@ -290,7 +290,7 @@ mod tests {
             user: (65_532, 65_532),
             state_directory: None,
             unwritable: None,
-            kept_from_us: None,
+            inaccessible_file: None,
             held: None,
             is_of_kafka: false,
             direct_io: DirectIo::Works,
@@ -302,17 +302,17 @@ mod tests {
         }
     }
 
-    pub(super) fn found(change: impl FnOnce(&mut Facts)) -> Vec<(Severity, String)> {
+    pub(super) fn found(change: impl FnOnce(&mut HostInfo)) -> Vec<(Severity, String)> {
         found_with(Layers::default(), change)
     }
 
     pub(super) fn found_with(
         layers: Layers,
-        change: impl FnOnce(&mut Facts),
+        change: impl FnOnce(&mut HostInfo),
     ) -> Vec<(Severity, String)> {
-        let mut facts = healthy();
-        change(&mut facts);
-        let findings = evaluate(&facts, &layers.build().unwrap().config);
+        let mut host = healthy();
+        change(&mut host);
+        let findings = evaluate(&host, &layers.build().unwrap().config);
         findings
             .iter()
             .map(|finding| (finding.severity, finding.to_string()))
@@ -340,14 +340,14 @@ mod tests {
         let profile: serde_json::Value = serde_json::from_str(SECCOMP_PROFILE).unwrap();
         assert_eq!(profile["defaultAction"], "SCMP_ACT_ALLOW");
         let rules = profile["syscalls"].as_array().unwrap();
-        let refused = |name: &str| {
+        let rejected = |name: &str| {
             let names = |rule: &serde_json::Value| rule["names"].as_array().unwrap().clone();
             rules.iter().any(|rule| {
                 rule["action"] == "SCMP_ACT_ERRNO" && names(rule).iter().any(|known| known == name)
             })
         };
         for name in ["io_uring_setup", "io_uring_enter", "io_uring_register"] {
-            assert!(!refused(name), "{name}");
+            assert!(!rejected(name), "{name}");
         }
         for name in [
             "mount",
@@ -358,13 +358,13 @@ mod tests {
             "keyctl",
             "unshare",
         ] {
-            assert!(refused(name), "{name}");
+            assert!(rejected(name), "{name}");
         }
     }
 
     #[test]
     fn low_limits_name_the_command() {
-        let few = found(|facts| facts.open_files.soft = 100);
+        let few = found(|host| host.open_files.soft = 100);
         assert_one(&few, Severity::Error, &["100 files", "ulimit -n 8448"]);
         let config = Layers::default().build().unwrap().config;
         for limit in [10, 100, 500, 1_024, 4_096, 1 << 20] {
@@ -374,16 +374,16 @@ mod tests {
             assert!(all <= (limit / 2).max(FILES_PER_SHARD + 1), "{limit}");
             assert!(connections <= 5_000);
         }
-        let some = found(|facts| facts.open_files.soft = 1024);
+        let some = found(|host| host.open_files.soft = 1024);
         assert_one(&some, Severity::Warning, &["shard.open.files"]);
     }
 
     #[test]
     fn a_port_in_use_names_the_listener_and_how_to_find_its_owner() {
-        let findings = found(|facts| {
+        let findings = found(|host| {
             let address = "127.0.0.1:9645".parse().unwrap();
             let reason = "Address already in use".to_owned();
-            facts.ports.push(PortInUse {
+            host.ports.push(PortInUse {
                 listener: "http",
                 address,
                 reason,
@@ -395,7 +395,7 @@ mod tests {
 
     #[test]
     fn small_socket_buffers_and_too_many_shards_are_warnings() {
-        let small = found(|facts| facts.rmem_max = Some(212_992));
+        let small = found(|host| host.rmem_max = Some(212_992));
         assert_one(
             &small,
             Severity::Warning,
@@ -411,7 +411,7 @@ mod tests {
 
     #[test]
     fn unknown_free_memory_is_a_warning_unless_none_is_wanted() {
-        let hide = |facts: &mut Facts| facts.knows_free_memory = false;
+        let hide = |host: &mut HostInfo| host.knows_free_memory = false;
         assert_one(
             &found(hide),
             Severity::Warning,
@@ -434,17 +434,17 @@ mod tests {
             .and_then(|layers| layers.flag("http", "none"))
             .and_then(|layers| layers.flag("data.dir", dir.path().to_str().unwrap()))
             .unwrap();
-        let ports = Facts::gather(&config.build().unwrap().config).ports;
+        let ports = HostInfo::gather(&config.build().unwrap().config).ports;
         let ports: Vec<_> = ports.iter().map(|it| (it.listener, it.address)).collect();
         assert_eq!(ports, [("listeners", taken)]);
     }
 
     #[test]
     fn errors_come_before_warnings() {
-        let findings = found(|facts| {
-            facts.rmem_max = Some(1);
-            facts.free_bytes = Some(1);
-            facts.held = Some("in use".to_owned());
+        let findings = found(|host| {
+            host.rmem_max = Some(1);
+            host.free_bytes = Some(1);
+            host.held = Some("in use".to_owned());
         });
         let severities: Vec<_> = findings.iter().map(|(severity, _)| *severity).collect();
         assert_eq!(
@@ -463,9 +463,9 @@ mod tests {
             .and_then(|layers| layers.flag("http", "127.0.0.1:0"))
             .and_then(|layers| layers.flag("data.dir", dir.path().to_str().unwrap()))
             .unwrap();
-        let facts = Facts::gather(&config.build().unwrap().config);
-        assert_eq!(facts.ports.len(), 1, "{facts:?}");
-        assert_eq!((facts.unwritable, facts.kept_from_us), (None, None));
+        let host = HostInfo::gather(&config.build().unwrap().config);
+        assert_eq!(host.ports.len(), 1, "{host:?}");
+        assert_eq!((host.unwritable, host.inaccessible_file), (None, None));
         assert_eq!(
             std::fs::read_dir(dir.path()).unwrap().count(),
             0,

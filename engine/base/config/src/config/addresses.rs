@@ -43,7 +43,7 @@ impl Setting for Listener {
 
 fn listen_address(text: &str) -> Result<SocketAddr, Expected> {
     const LEGAL: &str = "an address and a port, for example 0.0.0.0:{port}, [::1]:{port}, localhost:{port} or :{port}";
-    let but = |why: String| -> Expected { format!("{LEGAL}; {why}").into() };
+    let but = |reason: String| -> Expected { format!("{LEGAL}; {reason}").into() };
     let text = without_scheme(text).map_err(but)?;
     if let Ok(address) = text.parse() {
         return Ok(address);
@@ -57,8 +57,8 @@ fn listen_address(text: &str) -> Result<SocketAddr, Expected> {
         None if text.is_empty() => return Err(LEGAL.into()),
         None => return Err(but(format!("`{text}` has no port"))),
         Some(_) if text.parse::<Ipv6Addr>().is_ok() => {
-            let why = format!("an IPv6 address must be in brackets: [{text}]:{{port}}");
-            return Err(but(why));
+            let reason = format!("an IPv6 address must be in brackets: [{text}]:{{port}}");
+            return Err(but(reason));
         }
         Some(parts) => parts,
     };
@@ -115,7 +115,7 @@ impl Setting for Advertised {
         if is_none(text) {
             return Ok(Self(None));
         }
-        let address = without_scheme(text).map_err(|why| format!("{LEGAL}; {why}"))?;
+        let address = without_scheme(text).map_err(|reason| format!("{LEGAL}; {reason}"))?;
         host_and_port(address)
             .map(|named| Self(Some(named)))
             .ok_or(LEGAL.into())
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn an_invalid_address_reports_the_cause() {
         let long = format!("{}:9092", "a".repeat(300));
-        for (text, why) in [
+        for (text, reason) in [
             ("", "expected none, or an address and a port"),
             ("localhost", "`localhost` has no port"),
             ("localhost:", "no port after the colon"),
@@ -213,7 +213,10 @@ mod tests {
             (long.as_str(), "cannot resolve the host"),
         ] {
             let error = Listener::parse(text).unwrap_err();
-            assert!(format!("expected {error}").contains(why), "{text}: {error}");
+            assert!(
+                format!("expected {error}").contains(reason),
+                "{text}: {error}"
+            );
         }
     }
 

@@ -101,11 +101,11 @@ impl Effective {
         let quota = resources.millicores.map_or(usize::MAX, |millicores| {
             usize::try_from(millicores / 1000).unwrap_or(usize::MAX)
         });
-        let wanted = self.config.cores.shards(resources.cores.min(quota));
+        let desired = self.config.cores.shards(resources.cores.min(quota));
         let (shards, outcome) = match resources.memory {
-            None => (wanted, Ok(())),
+            None => (desired, Ok(())),
             Some(limit) => {
-                let plan = Plan::new(self, limit, wanted);
+                let plan = Plan::new(self, limit, desired);
                 let (shards, outcome) = (plan.shards, plan.check());
                 self.config = plan.config(plan.unit());
                 (shards, outcome)
@@ -139,13 +139,13 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Creates a plan with `wanted` shards, or with fewer if `cores` is not set and memory is
+    /// Creates a plan with `desired` shards, or with fewer if `cores` is not set and memory is
     /// short.
-    fn new(effective: &'a Effective, limit: MemoryLimit, wanted: ShardCount) -> Self {
+    fn new(effective: &'a Effective, limit: MemoryLimit, desired: ShardCount) -> Self {
         let mut plan = Self {
             effective,
             limit,
-            shards: wanted,
+            shards: desired,
         };
         while effective.config.cores == Cores::All
             && !plan.fits(plan.min_unit().max(PREFERRED_UNIT))
@@ -201,9 +201,9 @@ impl<'a> Plan<'a> {
     fn config(&self, unit: u64) -> Config {
         let mut config = self.effective.config.clone();
         let shards = u64::from(self.shards.get());
-        let lower = |key: &str, size: &mut ByteSize, most: u64| {
+        let lower = |key: &str, size: &mut ByteSize, max: u64| {
             if self.effective.is_fitted(key) {
-                size.0 = size.0.min(most);
+                size.0 = size.0.min(max);
             }
         };
         lower("shard.memory.bytes", &mut config.shard_memory_bytes, unit);
@@ -221,11 +221,11 @@ impl<'a> Plan<'a> {
         config.budgets.responses = Some(ByteSize(unit / 2));
         if let MemoryLimit::Group(_) = self.limit {
             config.budgets.buffers = Some(ByteSize(unit / 2));
-            let most = u32::try_from(unit / CONNECTION * 2 * shards).ok();
-            if let Some(most) = most.and_then(NonZeroU32::new)
+            let max = u32::try_from(unit / CONNECTION * 2 * shards).ok();
+            if let Some(max) = max.and_then(NonZeroU32::new)
                 && self.effective.is_fitted("max.connections")
             {
-                config.max_connections = config.max_connections.min(most);
+                config.max_connections = config.max_connections.min(max);
             }
         }
         config

@@ -80,9 +80,9 @@ pub struct VoterTarget(pub u8);
 
 impl Setting for VoterTarget {
     fn parse(text: &str) -> Result<Self, Expected> {
-        let legal =
+        let constraint =
             |count: &u8| *count == 0 || (count % 2 == 1 && usize::from(*count) <= MAX_VOTERS);
-        let count = text.parse().ok().filter(legal);
+        let count = text.parse().ok().filter(constraint);
         // A commit needs a majority, so two voters tolerate no more failures than one, and four no
         // more than three.
         count

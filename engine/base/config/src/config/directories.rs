@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use millrace_model::DirectoryId;
 
-use super::stated::{Layer, Report};
+use super::sourced::{Layer, Report};
 use super::value::{Expected, Setting, is_none};
 use crate::data_dir::METADATA_DIR;
 
@@ -78,17 +78,17 @@ pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
             layer.replace("data.dir", several.with_text(first));
         }
     }
-    let Some(wanted) = layer.kafka("metadata.log.dir").cloned() else {
+    let Some(desired) = layer.kafka("metadata.log.dir").cloned() else {
         return;
     };
     let current = layer.winner("data.dir").clone();
     let path = PathBuf::parse(current.text.trim());
-    if path == PathBuf::parse(wanted.text.trim()) {
+    if path == PathBuf::parse(desired.text.trim()) {
         return;
     }
     // Earlier releases ignored the setting, and their directories must still open.
     if path.is_ok_and(|it| it.join(METADATA_DIR).is_dir()) {
-        return report.remark(format!(
+        return report.add_warning(format!(
             "metadata.log.dir applies only to a new broker: the metadata stays in {}",
             current.text
         ));
@@ -96,7 +96,7 @@ pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
     if elements(&layer.winner("data.dirs").text).next().is_none() {
         layer.replace("data.dirs", current);
     }
-    layer.replace("data.dir", wanted);
+    layer.replace("data.dir", desired);
 }
 
 #[cfg(test)]

@@ -16,12 +16,12 @@ impl Setting {
             (help, _) => help.to_owned(),
         };
         match self.family.without_effect {
-            Some(why) if self.row.tolerated.is_some() => {
+            Some(reason) if self.row.tolerated.is_some() => {
                 format!(
-                    "{help} A value that asks for more protection than the default is refused: {why}."
+                    "{help} A value that asks for more protection than the default is refused: {reason}."
                 )
             }
-            Some(why) => format!("{help} It has no effect: {why}."),
+            Some(reason) => format!("{help} It has no effect: {reason}."),
             None => help,
         }
     }

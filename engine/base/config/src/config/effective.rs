@@ -1,7 +1,7 @@
 //! A built configuration with the source of each value, and its text form.
 
 use super::keys::{Config, KEYS};
-use super::stated::{HIDDEN, Layer, SourcedValue, shown};
+use super::sourced::{HIDDEN, Layer, SourcedValue, shown};
 use crate::catalogue;
 
 /// A configuration, with the source of each value.
@@ -10,7 +10,7 @@ pub struct Effective {
     /// The values.
     pub config: Config,
     /// Warnings for the operator, in the order in which they were found.
-    pub remarks: Vec<String>,
+    pub warnings: Vec<String>,
     /// Whether the configuration file is entirely empty, without even a comment, which usually
     /// means that writing it failed.
     pub has_empty_file: bool,
@@ -27,7 +27,7 @@ impl Effective {
     }
 
     /// Formats the configuration as TOML, with each value's source in a comment. Secrets are
-    /// replaced with `[hidden]`, which the broker refuses as a value.
+    /// replaced with `[hidden]`, which the broker rejects as a value.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let others = &self.layer.others;
@@ -37,16 +37,16 @@ impl Effective {
             if key.name == "kafka" && has_named_listeners {
                 continue;
             }
-            let stated = others.get(key.name);
-            let stated = stated.unwrap_or_else(|| self.layer.winner(key.name));
-            let value = if has_login(&stated.text) {
+            let configured = others.get(key.name);
+            let configured = configured.unwrap_or_else(|| self.layer.winner(key.name));
+            let value = if has_login(&configured.text) {
                 HIDDEN
             } else {
-                &stated.text
+                &configured.text
             };
-            text += &paragraph(key.help, key.name, value, stated);
+            text += &paragraph(key.help, key.name, value, configured);
         }
-        for (name, stated) in others {
+        for (name, configured) in others {
             let is_key = KEYS.iter().any(|key| key.name == *name);
             let Some(setting) = catalogue::broker(name).filter(|_| !is_key) else {
                 continue;
@@ -65,11 +65,16 @@ impl Effective {
                 false => (*name).to_owned(),
             };
             let help = setting.documentation();
-            text += &paragraph(&help, &written, shown(name, stated), stated);
+            text += &paragraph(&help, &written, shown(name, configured), configured);
         }
-        for stated in &self.prefixed {
+        for configured in &self.prefixed {
             let help = "A setting of one listener.";
-            text += &paragraph(help, &quoted(&stated.name), &stated.text, stated);
+            text += &paragraph(
+                help,
+                &quoted(&configured.name),
+                &configured.text,
+                configured,
+            );
         }
         text.trim_end().to_owned() + "\n"
     }
@@ -82,7 +87,7 @@ fn has_login(value: &str) -> bool {
     parts.next().is_some_and(is_http) && parts.nth(1).is_some_and(|it| it.contains('@'))
 }
 
-fn paragraph(help: &str, name: &str, text: &str, stated: &SourcedValue) -> String {
+fn paragraph(help: &str, name: &str, text: &str, configured: &SourcedValue) -> String {
     let is_bare = text.parse::<i64>().is_ok() || text.parse::<bool>().is_ok();
     let value = match is_bare {
         true => text.to_owned(),
@@ -91,7 +96,7 @@ fn paragraph(help: &str, name: &str, text: &str, stated: &SourcedValue) -> Strin
     format!(
         "# {}\n{name} = {value} # {}\n\n",
         help.trim(),
-        stated.source
+        configured.source
     )
 }
 

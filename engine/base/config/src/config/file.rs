@@ -265,10 +265,10 @@ mod tests {
             "cores = [",
             "nonsense",
         ] {
-            let refused = content(text, Path::new("millrace.toml"));
+            let rejected = content(text, Path::new("millrace.toml"));
             assert!(
-                matches!(refused, Err(ConfigError::Syntax { .. })),
-                "{text}: {refused:?}"
+                matches!(rejected, Err(ConfigError::Syntax { .. })),
+                "{text}: {rejected:?}"
             );
         }
     }

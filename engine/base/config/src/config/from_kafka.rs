@@ -10,7 +10,7 @@ use millrace_model::MAX_BATCH_LEN;
 use super::error::{ConfigError, Source};
 use super::hints::{closest_key, closest_protection, implies_protection};
 use super::keys::KEYS;
-use super::stated::{HIDDEN, Layer, Origin, Report, SourcedValue};
+use super::sourced::{HIDDEN, Layer, Origin, Report, SourcedValue};
 use super::{listeners, older_kafka, properties, variables};
 use crate::catalogue::{self, Kind, Setting, Unit};
 
@@ -22,7 +22,7 @@ const AUTHORIZERS: [&str; 2] = [
 
 /// The interpretation of a name and its value.
 #[derive(Debug, PartialEq, Eq)]
-enum Meaning {
+enum Interpretation {
     /// The entry sets a configuration key.
     Key {
         key: &'static str,
@@ -40,43 +40,43 @@ enum Meaning {
 }
 
 /// Applies one entry of a source to `layer`.
-pub(super) fn apply(stated: &SourcedValue, layer: &mut Layer, report: &mut Report) {
-    if stated.name.starts_with(listeners::PREFIX) {
-        layer.prefixed.push(stated.clone());
+pub(super) fn apply(configured: &SourcedValue, layer: &mut Layer, report: &mut Report) {
+    if configured.name.starts_with(listeners::PREFIX) {
+        layer.prefixed.push(configured.clone());
         return;
     }
-    if is_printed_as_unset(stated) {
-        report.explain("`null` means that a setting is not set", &stated.name);
+    if is_printed_as_unset(configured) {
+        report.explain("`null` means that a setting is not set", &configured.name);
         return;
     }
-    match meaning(&stated.name, value_of(stated, &stated.name)) {
-        Err(why) => report.reject(stated.refused(why)),
-        Ok(Meaning::Key { key, text, rank }) => {
-            let stated = stated.with_text(text);
-            layer.set(key, SourcedValue { rank, ..stated });
+    match meaning(&configured.name, value_of(configured, &configured.name)) {
+        Err(reason) => report.reject(configured.rejected(reason)),
+        Ok(Interpretation::Key { key, text, rank }) => {
+            let configured = configured.with_text(text);
+            layer.set(key, SourcedValue { rank, ..configured });
         }
-        Ok(Meaning::Kept { name, text }) => {
-            if let Some(why) = catalogue::broker(name).and_then(|it| it.without_effect()) {
-                report.explain(why, name);
+        Ok(Interpretation::Kept { name, text }) => {
+            if let Some(reason) = catalogue::broker(name).and_then(|it| it.without_effect()) {
+                report.explain(reason, name);
             }
-            layer.set_kafka(name, stated.with_text(text));
+            layer.set_kafka(name, configured.with_text(text));
         }
         // `port` is probably the `MILLRACE_PORT` that Kubernetes injects.
-        Ok(Meaning::Gone(instead)) if stated.origin != Origin::OwnVariable => {
-            report.explain(instead, &stated.name);
+        Ok(Interpretation::Gone(instead)) if configured.origin != Origin::OwnVariable => {
+            report.explain(instead, &configured.name);
         }
-        Ok(Meaning::Gone(_) | Meaning::Unknown) => report_unknown(stated, report),
-        Ok(Meaning::Unset) => {}
+        Ok(Interpretation::Gone(_) | Interpretation::Unknown) => report_unknown(configured, report),
+        Ok(Interpretation::Unset) => {}
     }
 }
 
 /// Returns whether a properties file has `null`, which Kafka prints for a setting without a value,
 /// for a Kafka-only setting that has no default. A password may be that word.
-fn is_printed_as_unset(stated: &SourcedValue) -> bool {
-    let name = stated.name.as_str();
+fn is_printed_as_unset(configured: &SourcedValue) -> bool {
+    let name = configured.name.as_str();
     let has_no_default = |it: Setting| it.row.default.is_none() && it.row.alias_of.is_none();
-    stated.origin == Origin::Properties
-        && stated.text.trim() == "null"
+    configured.origin == Origin::Properties
+        && configured.text.trim() == "null"
         && name != "listeners"
         && !name.ends_with(".password")
         && KEYS.iter().all(|key| key.name != name)
@@ -85,9 +85,9 @@ fn is_printed_as_unset(stated: &SourcedValue) -> bool {
 
 /// Returns the value of the setting `name`, without the quotes that people write in properties
 /// files and lists of variables. Quotes around a password are part of it, as in Kafka.
-pub(super) fn value_of<'a>(stated: &'a SourcedValue, name: &str) -> &'a str {
-    let text = stated.text.trim();
-    match stated.origin.is_of_kafka() && !name.ends_with(".password") {
+pub(super) fn value_of<'a>(configured: &'a SourcedValue, name: &str) -> &'a str {
+    let text = configured.text.trim();
+    match configured.origin.is_of_kafka() && !name.ends_with(".password") {
         true => properties::unquoted(text),
         false => text,
     }
@@ -105,31 +105,34 @@ pub(super) fn canonical(setting: Setting, text: &str) -> Result<String, String> 
         ));
     }
     match (row.canonical(text), setting.without_effect()) {
-        (canonical, Some(why)) => {
+        (canonical, Some(reason)) => {
             let text = canonical.unwrap_or_else(|_| text.to_owned());
             match row.tolerates(&text) {
                 true => Ok(text),
                 false => Err(format!(
-                    "`{text}` cannot be obeyed: {why}. Remove the setting to start without it"
+                    "`{text}` cannot be obeyed: {reason}. Remove the setting to start without it"
                 )),
             }
         }
         (Ok(canonical), None) => Ok(canonical),
-        (Err(legal), None) => Err(format!("`{text}` is not a valid value: {legal}")),
+        (Err(constraint), None) => Err(format!("`{text}` is not a valid value: {constraint}")),
     }
 }
 
 /// Rejects the `${provider:...}` placeholders of Kafka's configuration providers. Unresolved, a
 /// placeholder for a password would be the password.
-pub(super) fn refuse_placeholders(layer: &Layer, entries: &[SourcedValue], report: &mut Report) {
+pub(super) fn reject_placeholders(layer: &Layer, entries: &[SourcedValue], report: &mut Report) {
     let Some(providers) = layer.kafka("config.providers") else {
         return;
     };
     let openings: Vec<String> = providers.elements().map(|it| format!("${{{it}:")).collect();
-    for stated in entries {
-        if openings.iter().any(|opening| stated.text.contains(opening)) {
-            let why = "config.providers is not supported: write the value itself, or pass it in a variable";
-            report.reject(stated.refused(why));
+    for configured in entries {
+        if openings
+            .iter()
+            .any(|opening| configured.text.contains(opening))
+        {
+            let reason = "config.providers is not supported: write the value itself, or pass it in a variable";
+            report.reject(configured.rejected(reason));
         }
     }
 }
@@ -137,16 +140,16 @@ pub(super) fn refuse_placeholders(layer: &Layer, entries: &[SourcedValue], repor
 /// Lowers a `message.max.bytes` that Kafka accepts but no frame can hold.
 pub(super) fn cap_batch_size(layer: &mut Layer, report: &mut Report) {
     const KEY: &str = "message.max.bytes";
-    let stated = layer.winner(KEY);
-    if stated
+    let configured = layer.winner(KEY);
+    if configured
         .text
         .parse::<i32>()
         .is_ok_and(|it| i64::from(it) > MAX_BATCH_LEN as i64)
     {
-        report.remark(format!(
+        report.add_warning(format!(
             "{KEY} is lowered to {MAX_BATCH_LEN}, the size of the largest batch"
         ));
-        layer.replace(KEY, stated.with_text(MAX_BATCH_LEN.to_string()));
+        layer.replace(KEY, configured.with_text(MAX_BATCH_LEN.to_string()));
     }
 }
 
@@ -168,25 +171,26 @@ pub(super) fn without_unused_claims<'a>(
     let (unused, used): (Vec<_>, _) = entries
         .iter()
         .partition(|it| is_off && it.name.contains("sasl.oauthbearer.expected."));
-    for stated in unused {
-        report.explain("OAUTHBEARER has no keys and stays off", &stated.name);
+    for configured in unused {
+        report.explain("OAUTHBEARER has no keys and stays off", &configured.name);
     }
     used
 }
 
-fn meaning(name: &str, text: &str) -> Result<Meaning, String> {
+fn meaning(name: &str, text: &str) -> Result<Interpretation, String> {
     let known = KEYS.iter().find(|key| key.name == name);
     let Some(setting) = catalogue::broker(name) else {
-        let of_older = || older_kafka::instead_of(name).map_or(Meaning::Unknown, Meaning::Gone);
+        let of_older =
+            || older_kafka::advice_for(name).map_or(Interpretation::Unknown, Interpretation::Gone);
         return Ok(known.map_or_else(of_older, |key| of_key(key.name, text.to_owned(), 0)));
     };
     let text = match (name, text) {
         // As in Kafka, an empty value means that the setting is not set, and so does the ID -1.
-        (_, "") | ("broker.id", "-1") => return Ok(Meaning::Unset),
+        (_, "") | ("broker.id", "-1") => return Ok(Interpretation::Unset),
         // These lists depend on other settings, so `listeners::Table` parses them.
         ("listeners" | "advertised.listeners", _) => {
             let (name, text) = (setting.row.name, text.to_owned());
-            return Ok(Meaning::Kept { name, text });
+            return Ok(Interpretation::Kept { name, text });
         }
         ("log.dirs" | "log.dir", _) => match one_directory(text) {
             Some(only) => only.to_owned(),
@@ -209,15 +213,15 @@ fn meaning(name: &str, text: &str) -> Result<Meaning, String> {
     }
 }
 
-fn of_key(key: &'static str, text: String, rank: u8) -> Meaning {
-    Meaning::Key { key, text, rank }
+fn of_key(key: &'static str, text: String, rank: u8) -> Interpretation {
+    Interpretation::Key { key, text, rank }
 }
 
 /// Interprets a Kafka setting whose name is not a configuration key.
-fn interpret_alias(setting: Setting, text: String) -> Result<Meaning, String> {
+fn interpret_alias(setting: Setting, text: String) -> Result<Interpretation, String> {
     let Some((target, unit)) = setting.row.alias_of else {
         let (name, text) = (setting.row.name, canonical(setting, &text)?);
-        return Ok(Meaning::Kept { name, text });
+        return Ok(Interpretation::Kept { name, text });
     };
     let text = in_unit(text, unit);
     if let Some(key) = KEYS.iter().find(|key| key.name == target) {
@@ -231,7 +235,7 @@ fn interpret_alias(setting: Setting, text: String) -> Result<Meaning, String> {
     }
     match catalogue::broker(target) {
         Some(target) if target.row.alias_of.is_none() => interpret_alias(target, text),
-        _ => Ok(Meaning::Unknown),
+        _ => Ok(Interpretation::Unknown),
     }
 }
 
@@ -259,45 +263,46 @@ fn one_directory(text: &str) -> Option<&str> {
 /// Reports an unknown name. It is an error in a source that only Millrace reads. Elsewhere it may
 /// belong to a plugin or another program, and is an error only if it looks like a security setting
 /// or, in a file, like a typo.
-fn report_unknown(stated: &SourcedValue, report: &mut Report) {
-    if matches!(stated.source, Source::File(_))
-        && let Some(variable) = variables::protective_variable(stated)
+fn report_unknown(configured: &SourcedValue, report: &mut Report) {
+    if matches!(configured.source, Source::File(_))
+        && let Some(variable) = variables::protective_variable(configured)
     {
-        report.reject(stated.refused(format!(
+        report.reject(configured.rejected(format!(
             "{variable} is an environment variable and has no effect in a file; set it in the environment, or write the name of the setting"
         )));
         return;
     }
-    let name = stated.name.as_str();
-    let variable = match &stated.source {
+    let name = configured.name.as_str();
+    let variable = match &configured.source {
         Source::Environment(variable) => Some(variable),
         _ => None,
     };
-    let is_of_a_service = variable.is_some_and(|it| variables::is_service_link(it, &stated.text));
+    let is_of_a_service =
+        variable.is_some_and(|it| variables::is_service_link(it, &configured.text));
     let is_protection = !is_of_a_service && implies_protection(name);
     let closest = closest_key(name).or_else(|| closest_protection(name));
-    let is_error = match stated.origin {
+    let is_error = match configured.origin {
         Origin::Properties => is_protection || closest.is_some(),
         _ => is_protection || variable.is_none(),
     };
     match (variable, closest) {
         _ if is_error => report.reject(ConfigError::UnknownKey {
             key: name.to_owned(),
-            source_of_value: stated.source.clone(),
+            source_of_value: configured.source.clone(),
             closest,
         }),
         // A line of a PEM key that lost its continuation is parsed as a name.
-        (None, _) if name.len() > 32 && !name.contains('.') => report.pass_over(HIDDEN),
-        (None, _) => report.pass_over(name),
-        (Some(variable), None) if stated.origin != Origin::OwnVariable => {
-            report.pass_over(variable);
+        (None, _) if name.len() > 32 && !name.contains('.') => report.ignore(HIDDEN),
+        (None, _) => report.ignore(name),
+        (Some(variable), None) if configured.origin != Origin::OwnVariable => {
+            report.ignore(variable);
         }
         (Some(variable), _) => {
             let meant = closest.map_or_else(
                 || "`millrace config` lists all settings".to_owned(),
                 |key| format!("did you mean {}?", variables::variable_of(key)),
             );
-            report.remark(format!(
+            report.add_warning(format!(
                 "the environment variable {variable} is not a setting; {meant}"
             ));
         }
@@ -322,10 +327,13 @@ mod tests {
             let expected = of_key(key, value.to_owned(), rank);
             assert_eq!(meaning(name, text), Ok(expected));
         }
-        assert_eq!(meaning("broker.rack", ""), Ok(Meaning::Unset));
-        assert_eq!(meaning("broker.id", "-1"), Ok(Meaning::Unset));
-        assert_eq!(meaning("log.retention.hour", "1"), Ok(Meaning::Unknown));
-        let jitter = Meaning::Kept {
+        assert_eq!(meaning("broker.rack", ""), Ok(Interpretation::Unset));
+        assert_eq!(meaning("broker.id", "-1"), Ok(Interpretation::Unset));
+        assert_eq!(
+            meaning("log.retention.hour", "1"),
+            Ok(Interpretation::Unknown)
+        );
+        let jitter = Interpretation::Kept {
             name: "log.roll.jitter.ms",
             text: "3600000".to_owned(),
         };
@@ -334,7 +342,7 @@ mod tests {
 
     #[test]
     fn unsupported_requests_are_rejected() {
-        for (name, text, why) in [
+        for (name, text, reason) in [
             ("authorizer.class.name", "a.B", "Java plugins"),
             ("principal.builder.class", "a.B", "Java plugins"),
             ("create.topic.policy.class.name", "a.B", "Java plugins"),
@@ -343,8 +351,8 @@ mod tests {
             ("ssl.keystore.type", "PKCS11", "JKS"),
             ("ssl.keystore.password", HIDDEN, "real value"),
         ] {
-            let refused = meaning(name, text).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let rejected = meaning(name, text).unwrap_err();
+            assert!(rejected.contains(reason), "{rejected}");
         }
     }
 

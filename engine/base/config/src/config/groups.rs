@@ -101,8 +101,8 @@ impl Config {
     /// Returns the settings of a share group without overrides.
     #[must_use]
     pub fn share_settings(&self) -> ShareSettings {
-        let stated = self.settings_of_kafka.iter();
-        ShareSettings::default().with(stated.map(|(name, value)| (*name, &**value)))
+        let configured = self.settings_of_kafka.iter();
+        ShareSettings::default().with(configured.map(|(name, value)| (*name, &**value)))
     }
 
     /// Returns a description of the first conflict among the group settings, if any.

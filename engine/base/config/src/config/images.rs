@@ -10,7 +10,7 @@ use millrace_model::spelling;
 use super::error::Source;
 use super::keys::KEYS;
 use super::listeners::{PREFIX, Table};
-use super::stated::{Layer, Origin, Report, SourcedValue};
+use super::sourced::{Layer, Origin, Report, SourcedValue};
 use super::variables::BITNAMI_PREFIX;
 use super::{file, jaas, properties};
 use crate::catalogue;
@@ -107,9 +107,9 @@ impl fmt::Debug for Images {
 impl Images {
     /// Selects the images' variables. `of_kafka` are the properties among the `KAFKA_` variables.
     pub(super) fn new(all: &BTreeMap<String, String>, of_kafka: &[SourcedValue]) -> Self {
-        let is_setting = |stated: &SourcedValue| {
-            catalogue::broker(&stated.name).is_some()
-                || KEYS.iter().any(|key| key.name == stated.name)
+        let is_setting = |configured: &SourcedValue| {
+            catalogue::broker(&configured.name).is_some()
+                || KEYS.iter().any(|key| key.name == configured.name)
         };
         let is_compatible_image = all
             .get("MILLRACE_LOG_KAFKA_READY_LINES")
@@ -162,15 +162,16 @@ impl Images {
             }
         }
         if self.text(VOTERS_COMMAND).is_some() {
-            let why = "the broker runs no commands; set KAFKA_CFG_CONTROLLER_QUORUM_VOTERS instead";
-            report.conflict(format!("{VOTERS_COMMAND}: {why}"));
+            let reason =
+                "the broker runs no commands; set KAFKA_CFG_CONTROLLER_QUORUM_VOTERS instead";
+            report.conflict(format!("{VOTERS_COMMAND}: {reason}"));
         }
         for variable in CONTROLLER_PASSWORD
             .iter()
             .filter(|it| self.text(it).is_some())
         {
-            let why = "it applies only to several voters with a SASL_PLAINTEXT controller listener that has no JAAS configuration";
-            report.explain(why, variable);
+            let reason = "it applies only to several voters with a SASL_PLAINTEXT controller listener that has no JAAS configuration";
+            report.explain(reason, variable);
         }
         settings.extend(self.initial_controllers(report));
         settings.extend(self.jaas_file(report));
@@ -188,11 +189,11 @@ impl Images {
     /// Converts the first voters of a dynamic quorum, `id@host:port:directory`, to static voters.
     fn initial_controllers(&self, report: &mut Report) -> Option<SourcedValue> {
         let name = "controller.quorum.voters";
-        let stated = self.setting_or_file("KAFKA_INITIAL_CONTROLLERS", name, report)?;
-        let voters = stated.elements();
+        let configured = self.setting_or_file("KAFKA_INITIAL_CONTROLLERS", name, report)?;
+        let voters = configured.elements();
         let voters = voters.map(|it| it.rsplit_once(':').map_or(it, |(voter, _)| voter));
         let voters = voters.collect::<Vec<_>>().join(",");
-        (!voters.is_empty()).then(|| stated.with_text(voters))
+        (!voters.is_empty()).then(|| configured.with_text(voters))
     }
 
     /// Returns the settings for key stores and users, which depend on the listeners' protocols.
@@ -254,8 +255,8 @@ impl Images {
                 // With a second `=`, Java reads no other file.
                 Some(path) => file = Some(properties::unquoted(path.trim_start_matches('='))),
                 None if JVM_TLS_LIMITS.iter().any(|it| option.starts_with(it)) => {
-                    let why = "the JVM's TLS options cannot be obeyed; use ssl.enabled.protocols and ssl.cipher.suites";
-                    report.conflict(format!("KAFKA_OPTS: {why}"));
+                    let reason = "the JVM's TLS options cannot be obeyed; use ssl.enabled.protocols and ssl.cipher.suites";
+                    report.conflict(format!("KAFKA_OPTS: {reason}"));
                 }
                 None => {}
             }
@@ -266,8 +267,8 @@ impl Images {
 
     /// Converts the `_FILENAME` and `_CREDENTIALS` variables of Apache's and Confluent's images.
     fn secrets(&self, layer: &Layer, report: &mut Report) -> Vec<SourcedValue> {
-        let mut stated = layer.others.values().chain(&layer.prefixed);
-        let requests_certificates = stated.any(|it| {
+        let mut configured = layer.others.values().chain(&layer.prefixed);
+        let requests_certificates = configured.any(|it| {
             it.name.ends_with("ssl.client.auth") && it.text.to_lowercase().contains("requ")
         });
         // With `SSL://` among the advertised listeners, the images overwrite these settings.
@@ -289,11 +290,11 @@ impl Images {
         ] {
             let is_needed = (requests_certificates || !name.contains("truststore"))
                 && (origin == Origin::KafkaVariable || layer.kafka(name).is_none());
-            let Some(stated) = self.setting(variable, name).filter(|_| is_needed) else {
+            let Some(configured) = self.setting(variable, name).filter(|_| is_needed) else {
                 continue;
             };
-            let path = Path::new(SECRETS).join(&stated.text);
-            let file = stated.with_text(path.display().to_string());
+            let path = Path::new(SECRETS).join(&configured.text);
+            let file = configured.with_text(path.display().to_string());
             let file = SourcedValue { origin, ..file };
             settings.extend(match name.ends_with(".password") {
                 true => content_of(&file, report),
@@ -347,8 +348,8 @@ impl Images {
     /// Returns the TLS defaults of Bitnami's image. It requires client certificates unless it is
     /// told otherwise, wherever the key comes from.
     fn bitnami_tls(&self, layer: &Layer, report: &mut Report) -> Vec<SourcedValue> {
-        let mut stated = layer.others.values().chain(&layer.prefixed);
-        let has_store = stated.any(|it| {
+        let mut configured = layer.others.values().chain(&layer.prefixed);
+        let has_store = configured.any(|it| {
             it.name.ends_with("ssl.keystore.location") || it.name.ends_with("ssl.keystore.key")
         });
         let has_own_certificate = !layer.is_default("tls.certificate.file");
@@ -379,10 +380,11 @@ impl Images {
 
     fn bitnami_stores(&self, report: &mut Report) -> Vec<SourcedValue> {
         let source = Source::Environment("KAFKA_TLS_TYPE".to_owned());
-        let stated =
+        let configured =
             |name: &str, text: &str| SourcedValue::new(name, text, source.clone(), Origin::Image);
-        let file =
-            |name: &str, file: &str| stated(name, &self.bitnami_file(file).display().to_string());
+        let file = |name: &str, file: &str| {
+            configured(name, &self.bitnami_file(file).display().to_string())
+        };
         let kind = self.text("KAFKA_TLS_TYPE").unwrap_or("JKS");
         let mut passwords = vec!["ssl.key.password"];
         let mut settings = match kind.to_ascii_uppercase().as_str() {
@@ -399,7 +401,7 @@ impl Images {
                 file("ssl.truststore.location", "kafka.truststore.pem"),
             ],
             _ => {
-                report.reject(stated("ssl.keystore.type", kind).invalid("JKS or PEM"));
+                report.reject(configured("ssl.keystore.type", kind).invalid("JKS or PEM"));
                 return Vec::new();
             }
         };
@@ -424,23 +426,23 @@ impl Images {
 }
 
 /// Returns whether a setting comes from a `KAFKA_CFG_` variable.
-pub(super) fn is_bitnami_variable(stated: &SourcedValue) -> bool {
-    matches!(&stated.source, Source::Environment(it) if it.starts_with(BITNAMI_PREFIX))
+pub(super) fn is_bitnami_variable(configured: &SourcedValue) -> bool {
+    matches!(&configured.source, Source::Environment(it) if it.starts_with(BITNAMI_PREFIX))
 }
 
 /// Splits a list at commas, semicolons and white space.
-fn bitnami_list(stated: Option<&SourcedValue>) -> Vec<&str> {
-    let text = stated.map_or("", |stated| &stated.text);
+fn bitnami_list(configured: Option<&SourcedValue>) -> Vec<&str> {
+    let text = configured.map_or("", |configured| &configured.text);
     let elements = text.split(|c: char| c == ',' || c == ';' || c.is_whitespace());
     elements.filter(|element| !element.is_empty()).collect()
 }
 
-/// Replaces the path in `stated` with the content of that file.
-fn content_of(stated: &SourcedValue, report: &mut Report) -> Option<SourcedValue> {
-    match file::read_secret(Path::new(&stated.text)) {
-        Ok(text) => Some(stated.with_text(text.trim())),
-        Err(why) => {
-            report.reject(stated.refused(why));
+/// Replaces the path in `configured` with the content of that file.
+fn content_of(configured: &SourcedValue, report: &mut Report) -> Option<SourcedValue> {
+    match file::read_secret(Path::new(&configured.text)) {
+        Ok(text) => Some(configured.with_text(text.trim())),
+        Err(reason) => {
+            report.reject(configured.rejected(reason));
             None
         }
     }

@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_missing_part() {
-        for (options, why) in [
+        for (options, reason) in [
             ("user_a=\"b\"", "`;`"),
             ("user_a=\"b;", "closing quote"),
             ("user_a;", "`=`"),
@@ -321,7 +321,7 @@ mod tests {
         ] {
             let modules = parse_modules(&format!("{PLAIN_MODULE} required {options}"));
             let error = modules.and_then(|modules| users(&modules)).unwrap_err();
-            assert!(error.contains(why), "{options}: {error}");
+            assert!(error.contains(reason), "{options}: {error}");
         }
     }
 

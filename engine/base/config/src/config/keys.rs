@@ -26,7 +26,7 @@ use super::listeners::KafkaListener;
 use super::log_level::LogLevel;
 use super::mirrors::MirrorSources;
 use super::security::{Security, SuperUsers};
-use super::stated::{Layer, Report};
+use super::sourced::{Layer, Report};
 use super::stores::{
     StoreCredentials, StoreEncryption, StoreEndpoint, StoreRegion, StoreSources, StoreUrl,
 };
@@ -129,7 +129,7 @@ macro_rules! settings {
                     tls_key_password: None,
                     delegation_key: layer
                         .kafka(DELEGATION_KEY)
-                        .and_then(|stated| DelegationKey::new(&stated.text)),
+                        .and_then(|configured| DelegationKey::new(&configured.text)),
                     http_tls_algorithms: TlsOptions::default(),
                     budgets: Budgets::default(),
                 }

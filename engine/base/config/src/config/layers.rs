@@ -16,7 +16,7 @@ use super::hints::closest_key;
 use super::images::Images;
 use super::keys::{Config, KEYS};
 use super::listeners::{self, Table};
-use super::stated::{Layer, Origin, Report, SourcedValue};
+use super::sourced::{Layer, Origin, Report, SourcedValue};
 use super::{directories, quorum, stores, variables};
 use crate::catalogue;
 
@@ -52,8 +52,8 @@ impl Layers {
         defaults: impl IntoIterator<Item = (&'static str, &'static str)>,
     ) -> Self {
         for (key, text) in defaults {
-            let stated = SourcedValue::new(key, text, Source::Default, Origin::Default);
-            self.defaults.replace(key, stated);
+            let configured = SourcedValue::new(key, text, Source::Default, Origin::Default);
+            self.defaults.replace(key, configured);
         }
         self
     }
@@ -133,19 +133,19 @@ impl Layers {
     pub fn build(self) -> Result<Effective, ConfigError> {
         let (mut layer, mut report) = (self.defaults, Report::default());
         if let Some(path) = &self.empty_file {
-            report.remark(format!(
+            report.add_warning(format!(
                 "the configuration file {path} is empty, so the defaults apply"
             ));
         }
         let entries = from_kafka::without_unused_claims(&self.entries, &mut report);
-        for stated in self.images.general(&mut report).iter().chain(entries) {
-            from_kafka::apply(stated, &mut layer, &mut report);
+        for configured in self.images.general(&mut report).iter().chain(entries) {
+            from_kafka::apply(configured, &mut layer, &mut report);
         }
         let table = Table::of(&mut layer, &mut report);
-        for stated in &self.images.security(&table, &layer, &mut report) {
-            from_kafka::apply(stated, &mut layer, &mut report);
+        for configured in &self.images.security(&table, &layer, &mut report) {
+            from_kafka::apply(configured, &mut layer, &mut report);
         }
-        from_kafka::refuse_placeholders(&layer, &self.entries, &mut report);
+        from_kafka::reject_placeholders(&layer, &self.entries, &mut report);
         let quorum = quorum::resolve(&mut layer, &table, &self.images, &mut report);
         directories::resolve(&mut layer, &mut report);
         from_kafka::cap_batch_size(&mut layer, &mut report);
@@ -171,7 +171,7 @@ impl Layers {
         }
         Ok(Effective {
             config,
-            remarks: report.finish()?,
+            warnings: report.finish()?,
             has_empty_file: self.empty_file.is_some(),
             layer,
             prefixed,
@@ -182,13 +182,13 @@ impl Layers {
 /// Validates the topic defaults and the constraints between settings.
 fn check(config: &Config, layer: &Layer, report: &mut Report) {
     let (defaults, errors) = config.resolve_topic_defaults();
-    for (key, SettingError { why, .. }) in errors {
-        let stated = layer.winner(key);
+    for (key, SettingError { why: reason, .. }) in errors {
+        let configured = layer.winner(key);
         report.reject(ConfigError::TopicDefault {
-            key: stated.name.clone(),
-            text: stated.text.clone(),
-            source_of_value: stated.source.clone(),
-            why,
+            key: configured.name.clone(),
+            text: configured.text.clone(),
+            source_of_value: configured.source.clone(),
+            why: reason,
         });
     }
     if config.tls_certificate.0.is_some() != config.tls_key.0.is_some() {
@@ -203,8 +203,8 @@ fn check(config: &Config, layer: &Layer, report: &mut Report) {
         [] => std::slice::from_ref(&config.data_dir),
         several => several,
     };
-    if let Err(why) = config.cordoned_log_dirs.check(directories) {
-        report.reject(layer.winner("cordoned.log.dirs").refused(why));
+    if let Err(reason) = config.cordoned_log_dirs.check(directories) {
+        report.reject(layer.winner("cordoned.log.dirs").rejected(reason));
     }
     if config.log_dir_failure_timeout.0.is_zero() {
         report.reject(

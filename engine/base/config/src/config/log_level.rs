@@ -25,7 +25,7 @@ const LEVELS: [(&str, &[&str]); 6] = [
 pub const KAFKA_LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
 
 /// The default level when the setting has only per-module directives.
-const USUAL: &str = "info";
+const DEFAULT_LEVEL: &str = "info";
 
 /// The prefix of all of the broker's module names.
 const OWN_MODULES: &str = "millrace";
@@ -45,7 +45,7 @@ impl LogLevel {
     /// Parses `RUST_LOG`. Invalid directives are ignored, because the variable may have been set
     /// for another program.
     #[must_use]
-    pub fn of_environment(text: &str) -> Self {
+    pub fn from_environment(text: &str) -> Self {
         let directives = split(text);
         let known = directives.filter(|directive| is_legal(directive));
         let known: Vec<&str> = known.collect();
@@ -69,7 +69,7 @@ impl LogLevel {
             true => 0,
             false => of.len(),
         });
-        nearest.map_or(USUAL, |(_, level)| level)
+        nearest.map_or(DEFAULT_LEVEL, |(_, level)| level)
     }
 
     /// Returns a copy with the levels of the given modules, or of [`ROOT_LOGGER`], replaced.
@@ -102,7 +102,7 @@ impl LogLevel {
         let has_general = directives
             .iter()
             .any(|directive| level(directive).is_some());
-        let general = (!has_general).then(|| USUAL.to_owned());
+        let general = (!has_general).then(|| DEFAULT_LEVEL.to_owned());
         let directives = directives.iter().map(|directive| canonical(directive));
         let directives: Vec<String> = general.into_iter().chain(directives).collect();
         Self {
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn foreign_environment_filters_do_not_silence_logging() {
-        let of = |text| LogLevel::of_environment(text).directives;
+        let of = |text| LogLevel::from_environment(text).directives;
         assert_eq!(of("myapp=debug"), "info,myapp=debug");
         assert_eq!(of("verbose"), "info");
         assert_eq!(of("myapp"), "info");

@@ -84,7 +84,7 @@ impl ClientSettings {
             directory: path.parent().unwrap_or(path),
         };
         let settings = file.settings();
-        settings.map_err(|why| format!("{}: {why}", path.display()))
+        settings.map_err(|reason| format!("{}: {reason}", path.display()))
     }
 }
 
@@ -217,7 +217,7 @@ impl ClientFile<'_> {
         let (user, password) = match self.take(jaas::INLINE) {
             Some(text) => {
                 let modules = jaas::parse_modules(&text);
-                let modules = modules.map_err(|why| format!("{}: {why}", jaas::INLINE))?;
+                let modules = modules.map_err(|reason| format!("{}: {reason}", jaas::INLINE))?;
                 let option = |name| modules.first()?.option(name).cloned();
                 (option("username"), option("password"))
             }

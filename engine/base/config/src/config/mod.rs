@@ -47,7 +47,7 @@ mod older_kafka;
 pub mod properties;
 mod quorum;
 mod security;
-mod stated;
+mod sourced;
 mod stores;
 #[cfg(test)]
 mod tests;

@@ -2,14 +2,14 @@
 //! replacements.
 
 /// A group of removed settings and the advice shown for them.
-struct Gone {
+struct RemovedSettings {
     /// Full names, or prefixes that end with a dot.
     names: &'static [&'static str],
     instead: &'static str,
 }
 
-const GONE: [Gone; 9] = [
-    Gone {
+const GONE: [RemovedSettings; 9] = [
+    RemovedSettings {
         names: &[
             "sasl.mechanism",
             "sasl.password",
@@ -20,39 +20,39 @@ const GONE: [Gone; 9] = [
         ],
         instead: "Kafka's brokers ignore them too: a listener gets its protocol from listener.security.protocol.map",
     },
-    Gone {
+    RemovedSettings {
         names: &["zookeeper."],
         instead: "there is no ZooKeeper: brokers of a cluster have controller.quorum.voters, cluster.id and certificates, which \
                   `millctl certs` makes and prints",
     },
-    Gone {
+    RemovedSettings {
         names: &["host.name", "port"],
         instead: "write listeners = \"HOST:PORT\"",
     },
-    Gone {
+    RemovedSettings {
         names: &["advertised.host.name", "advertised.port"],
         instead: "write advertised.listeners = \"HOST:PORT\"",
     },
-    Gone {
+    RemovedSettings {
         names: &["log.message.timestamp.difference.max.ms"],
         instead: "write log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
     },
-    Gone {
+    RemovedSettings {
         names: &["quota.producer.default", "quota.consumer.default"],
         instead: "set it with `kafka-configs.sh --entity-type clients --entity-default` as producer_byte_rate or consumer_byte_rate",
     },
-    Gone {
+    RemovedSettings {
         names: &["inter.broker.protocol.version"],
         instead: "`kafka-features.sh upgrade` raises the feature level after all brokers are upgraded",
     },
-    Gone {
+    RemovedSettings {
         names: &[
             "log.message.format.version",
             "log.message.downconversion.enable",
         ],
         instead: "records are always stored and sent in message format v2 (Kafka 0.11 and later)",
     },
-    Gone {
+    RemovedSettings {
         names: &[
             "control.plane.listener.name",
             "broker.id.generation.enable",
@@ -64,7 +64,7 @@ const GONE: [Gone; 9] = [
 
 /// Returns the advice for `name`, which is not in the catalogue, or `None` if it is not a known
 /// former setting.
-pub(super) fn instead_of(name: &str) -> Option<&'static str> {
+pub(super) fn advice_for(name: &str) -> Option<&'static str> {
     let is_meant =
         |known: &&str| *known == name || known.ends_with('.') && name.starts_with(*known);
     let gone = GONE.iter().find(|gone| gone.names.iter().any(is_meant));
@@ -86,7 +86,7 @@ mod tests {
             ("port", "listeners = "),
             ("security.protocol", "listener.security.protocol.map"),
         ] {
-            let instead = instead_of(name).unwrap_or_default();
+            let instead = advice_for(name).unwrap_or_default();
             assert!(instead.contains(part), "{name}: {instead}");
         }
         for name in [
@@ -96,7 +96,7 @@ mod tests {
             "confluent.license",
             "",
         ] {
-            assert_eq!(instead_of(name), None, "{name}");
+            assert_eq!(advice_for(name), None, "{name}");
         }
     }
 

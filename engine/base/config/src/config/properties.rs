@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Vec<(String, String)> {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
-        while goes_on(&line) {
+        while continues(&line) {
             line.pop();
             let Some(next) = lines.next() else { break };
             line.push_str(next.trim_start());
@@ -32,7 +32,7 @@ pub(super) fn value(text: &str) -> String {
         } else {
             line
         });
-        is_continued = goes_on(line);
+        is_continued = continues(line);
         if is_continued {
             value.pop();
         } else {
@@ -49,7 +49,7 @@ pub(super) fn unquoted(text: &str) -> &str {
 }
 
 /// Returns whether a line ends with an unescaped backslash.
-fn goes_on(line: &str) -> bool {
+fn continues(line: &str) -> bool {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
     backslashes % 2 == 1
 }

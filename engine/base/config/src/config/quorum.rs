@@ -15,7 +15,7 @@ use super::cluster::Voters;
 use super::error::Source;
 use super::images::Images;
 use super::listeners::{ListenerProtocol, Table, controller_password};
-use super::stated::{Layer, Origin, Report, SourcedValue};
+use super::sourced::{Layer, Origin, Report, SourcedValue};
 use super::value::{Setting as _, is_none};
 
 const VOTERS: &str = "controller.quorum.voters";
@@ -53,7 +53,7 @@ pub(super) fn resolve(
     images: &Images,
     report: &mut Report,
 ) -> Quorum {
-    refuse_unsupported(layer, table, report);
+    reject_unsupported(layer, table, report);
     let voters = layer.winner(VOTERS).clone();
     let is_of_kafka = layer.kafka("process.roles").is_some()
         || voters.origin == Origin::KafkaVariable
@@ -67,20 +67,20 @@ pub(super) fn resolve(
         } else if table.controller.protocol == Some(ListenerProtocol::Plaintext) {
             derives_peer_keys = true;
             use_controller_listener(layer, table);
-            report.remark(DERIVED_KEYS);
+            report.add_warning(DERIVED_KEYS);
         } else if table.controller.protocol == Some(ListenerProtocol::SaslPlaintext) {
             match controller_password(layer, table, images, report) {
                 Ok(found) => (derives_peer_keys, password) = (true, Some(found)),
-                Err(why) => report.reject_key(VOTERS, voters.refused(why)),
+                Err(reason) => report.reject_key(VOTERS, voters.rejected(reason)),
             }
             use_controller_listener(layer, table);
-            report.remark(PASSWORD_KEYS);
+            report.add_warning(PASSWORD_KEYS);
         } else if table.controller.protocol.is_some() {
-            report.reject_key(VOTERS, voters.refused(SECURED_CONTROLLER));
+            report.reject_key(VOTERS, voters.rejected(SECURED_CONTROLLER));
         } else {
-            let why =
+            let reason =
                 "the controller listener has no protocol; add it to listener.security.protocol.map";
-            report.reject_key(VOTERS, voters.refused(why));
+            report.reject_key(VOTERS, voters.rejected(reason));
         }
     }
     let id = layer.winner("cluster.id");
@@ -99,19 +99,19 @@ pub(super) fn probe_address(table: &Table) -> Option<SocketAddr> {
 }
 
 /// Rejects Kafka nodes that would otherwise start as standalone brokers.
-fn refuse_unsupported(layer: &Layer, table: &Table, report: &mut Report) {
+fn reject_unsupported(layer: &Layer, table: &Table, report: &mut Report) {
     let roles = layer.kafka("process.roles");
     if let Some(roles) = roles.filter(|roles| roles.text.eq_ignore_ascii_case("controller")) {
-        report.reject_key(VOTERS, roles.refused(ONLY_CONTROLLER));
+        report.reject_key(VOTERS, roles.rejected(ONLY_CONTROLLER));
     }
     let is_broker_only = roles.is_some_and(|roles| roles.text.eq_ignore_ascii_case("broker"));
     if let Some(servers) = layer.kafka("controller.quorum.bootstrap.servers")
         && layer.is_default(VOTERS)
     {
         if is_broker_only || servers.text.contains(',') {
-            report.reject_key(VOTERS, servers.refused(CONTROLLERS));
+            report.reject_key(VOTERS, servers.rejected(CONTROLLERS));
         } else if !can_be_own_controller(&servers.text, table) {
-            report.reject_key(VOTERS, servers.refused(OTHER_CONTROLLER));
+            report.reject_key(VOTERS, servers.rejected(OTHER_CONTROLLER));
         }
     }
 }
@@ -164,7 +164,7 @@ fn become_standalone(voters: &SourcedValue, layer: &mut Layer, report: &mut Repo
     }
     match layer.winner("node.id").text == voter.trim() {
         true => layer.replace(VOTERS, voters.with_text("none")),
-        false => report.reject_key(VOTERS, voters.refused(ONE_CONTROLLER)),
+        false => report.reject_key(VOTERS, voters.rejected(ONE_CONTROLLER)),
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use super::keys::Config;
-use super::stated::{Layer, Report};
+use super::sourced::{Layer, Report};
 use super::value::{Expected, Setting, is_none};
 
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
@@ -194,8 +194,8 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
         return;
     }
     for store in config.stores() {
-        if let Some(why) = store.conflict() {
-            report.conflict(format!("{}: {why}", store.setting()));
+        if let Some(reason) = store.conflict() {
+            report.conflict(format!("{}: {reason}", store.setting()));
         }
     }
     let enable = layer.kafka(SYSTEM_ENABLE).map(|it| it.text == "true");
@@ -215,9 +215,9 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
         report.explain("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
     }
     for key in ["endpoint", "region", "ca.file", "credentials", "encryption"] {
-        let stated = layer.winner(&format!("remote.storage.{key}"));
-        if !is_none(&stated.text) {
-            report.reject(stated.refused("it requires remote.storage.url"));
+        let configured = layer.winner(&format!("remote.storage.{key}"));
+        if !is_none(&configured.text) {
+            report.reject(configured.rejected("it requires remote.storage.url"));
         }
     }
 }
@@ -451,7 +451,7 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_rejected_without_their_secrets() {
-        for (settings, why) in [
+        for (settings, reason) in [
             ("url=s3://b", "set remote.storage.credentials"),
             ("url=s3://key:SESAME@b", "without a login"),
             ("url=az://a/c?sig=SESAME", "or query"),
@@ -468,7 +468,10 @@ mod tests {
             ("poll.interval.ms=0", "at least 1"),
         ] {
             let error = stores(settings).unwrap_err();
-            assert!(error.contains(why) && !error.contains("SESAME"), "{error}");
+            assert!(
+                error.contains(reason) && !error.contains("SESAME"),
+                "{error}"
+            );
         }
     }
 }

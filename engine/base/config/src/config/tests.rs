@@ -31,8 +31,8 @@ fn paths_expand_the_tilde_and_reject_variables() {
     let home = std::env::home_dir().unwrap();
     assert_eq!(path("~/data").unwrap().config.data_dir, home.join("data"));
     assert_eq!(path("./~x").unwrap().config.data_dir, Path::new("./~x"));
-    let refused = path("$HOME/data").unwrap_err().to_string();
-    assert!(refused.contains("without variables"), "{refused}");
+    let rejected = path("$HOME/data").unwrap_err().to_string();
+    assert!(rejected.contains("without variables"), "{rejected}");
 }
 
 #[test]
@@ -45,8 +45,8 @@ fn an_export_interval_of_zero_is_rejected() {
 #[test]
 fn errors_mention_the_unlimited_value() {
     let config = Layers::default().flag("log.retention.ms", "forever");
-    let refused = config.unwrap().build().unwrap_err().to_string();
-    assert!(refused.contains("-1 for no limit"), "{refused}");
+    let rejected = config.unwrap().build().unwrap_err().to_string();
+    assert!(rejected.contains("-1 for no limit"), "{rejected}");
 }
 
 #[test]
@@ -84,8 +84,8 @@ fn dirty_ratio_and_compaction_lags_are_validated() {
     let ratio = config.build().unwrap().config.topic_defaults();
     assert_eq!(ratio.min_cleanable_dirty_ratio.to_string(), "0.25");
     let crossed = "log.cleaner.min.compaction.lag.ms = 2\nlog.cleaner.max.compaction.lag.ms = 1";
-    let refused = toml(crossed).unwrap().build().unwrap_err().to_string();
-    assert!(refused.contains("is above"), "{refused}");
+    let rejected = toml(crossed).unwrap().build().unwrap_err().to_string();
+    assert!(rejected.contains("is above"), "{rejected}");
 }
 
 #[test]
@@ -153,19 +153,19 @@ fn unknown_variables_are_reported_except_tool_variables() {
         ("MILLRACE_BROKER", "localhost:9644"),
         ("MILLRACE_CONFIG", "x"),
     ]));
-    let remarks = layers.build().unwrap().remarks;
-    let [port] = &remarks[..] else {
-        panic!("one remark, not {remarks:?}")
+    let warnings = layers.build().unwrap().warnings;
+    let [port] = &warnings[..] else {
+        panic!("one remark, not {warnings:?}")
     };
     assert!(
         port.contains("variable MILLRACE_PORT is not a setting"),
         "{port}"
     );
     let layers = Layers::default().environment(variables(&[("MILLRACE_DATADIR", "/data")]));
-    let remarks = layers.build().unwrap().remarks;
+    let warnings = layers.build().unwrap().warnings;
     assert!(
-        remarks[0].contains("did you mean MILLRACE_DATA_DIR?"),
-        "{remarks:?}"
+        warnings[0].contains("did you mean MILLRACE_DATA_DIR?"),
+        "{warnings:?}"
     );
 }
 
@@ -316,9 +316,9 @@ fn a_kafka_properties_file_is_a_valid_configuration() {
         assert_eq!((config.node_id, config.num_partitions.get()), (1, 4));
         assert!(config.cluster().is_none());
         assert_eq!(config.topic_defaults().retention_ms, Some(48 * 3_600_000));
-        let remarks = effective.remarks.join("\n");
-        assert!(remarks.contains("num.network.threads"), "{remarks}");
-        assert!(!remarks.contains("log.dirs"), "{remarks}");
+        let warnings = effective.warnings.join("\n");
+        assert!(warnings.contains("num.network.threads"), "{warnings}");
+        assert!(!warnings.contains("log.dirs"), "{warnings}");
     }
 }
 
@@ -369,14 +369,14 @@ fn hints_are_relevant_and_errors_use_the_given_name() {
 fn an_empty_file_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("millrace.toml");
-    for (text, remarks) in [("", 1), ("\n \n", 1), ("# nothing yet\n", 0)] {
+    for (text, warnings) in [("", 1), ("\n \n", 1), ("# nothing yet\n", 0)] {
         std::fs::write(&path, text).unwrap();
         let effective = Layers::default().file(&path).unwrap().build().unwrap();
         assert_eq!(
-            effective.remarks.len(),
-            remarks,
+            effective.warnings.len(),
+            warnings,
             "{text:?}: {:?}",
-            effective.remarks
+            effective.warnings
         );
     }
 }
@@ -406,9 +406,9 @@ fn a_kafka_properties_file_may_have_any_name_and_come_from_any_editor() {
         let config = &effective.config;
         assert_eq!(config.data_dir, Path::new("/var/lib/kafka"));
         assert_eq!((config.node_id, config.num_partitions.get()), (1, 4));
-        let remarks = effective.remarks.join("\n");
+        let warnings = effective.warnings.join("\n");
         let part = "zookeeper.connect, zookeeper.connection.timeout.ms; there is no ZooKeeper";
-        assert!(remarks.contains(part), "{remarks}");
+        assert!(warnings.contains(part), "{warnings}");
     }
 }
 

@@ -66,13 +66,13 @@ pub enum MemorySize {
 
 impl MemorySize {
     /// The per-shard minimum of each reader cache with `auto`: 32 MiB.
-    const USUAL: ByteSize = ByteSize(32 << 20);
+    const MIN_AUTO_BYTES: ByteSize = ByteSize(32 << 20);
 
     /// Returns the fixed size, or the per-shard minimum for [`MemorySize::Auto`].
     #[must_use]
     pub const fn at_least(self) -> ByteSize {
         match self {
-            Self::Auto => Self::USUAL,
+            Self::Auto => Self::MIN_AUTO_BYTES,
             Self::AutoFrom(bytes) | Self::Bytes(bytes) => bytes,
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::error::Source;
 use super::hints::implies_protection;
 use super::keys::Key;
-use super::stated::{Origin, SourcedValue};
+use super::sourced::{Origin, SourcedValue};
 use super::{images, jaas, older_kafka, properties};
 
 const OWN_PREFIX: &str = "MILLRACE_";
@@ -119,7 +119,7 @@ pub(super) fn protective_variable(line: &SourcedValue) -> Option<String> {
     let is_protective = match name.as_str() {
         "opts" => text.contains(jaas::FILE),
         "client.users" | "client.users.file" | "http" | "kafka" | "quic" => true,
-        other => implies_protection(other) && older_kafka::instead_of(other).is_none(),
+        other => implies_protection(other) && older_kafka::advice_for(other).is_none(),
     };
     let has_effect = !text.trim().is_empty() && !is_service_link(&variable, text);
     (is_protective && has_effect).then_some(variable)

@@ -214,7 +214,7 @@ impl<'a> Discovery<'a> {
         Ok(())
     }
 
-    /// Refuses directories that do not belong together.
+    /// Rejects directories that do not belong together.
     fn check(&self) -> Result<(), DataDirError> {
         let first = &self.online[0];
         if first.logs.is_none() && self.table.has_partitions(first.id) {
@@ -505,7 +505,7 @@ fn list_logs(directory: &Path) -> Result<Option<Vec<LogId>>, DataDirError> {
     Ok(Some(logs))
 }
 
-/// Refuses a copy of a log that has later records than the one that the table names. The table and
+/// Rejects a copy of a log that has later records than the one that the table names. The table and
 /// that one are then older than a move.
 fn check_superseded(other: &Path, recorded: &Path, log: LogId) -> Result<(), DataDirError> {
     let [ahead, behind] = [other, recorded].map(|it| it.join(LOGS_DIR).join(log.to_string()));

@@ -282,8 +282,8 @@ impl Placement {
         let load = |(index, free): &(DirectoryIndex, u64)| {
             f64::from(self.counts[usize::from(index.0)] + 1) / *free as f64
         };
-        let least = candidates.iter().min_by(|a, b| load(a).total_cmp(&load(b)));
-        least.map_or(DirectoryIndex::METADATA, |(index, _)| *index)
+        let min = candidates.iter().min_by(|a, b| load(a).total_cmp(&load(b)));
+        min.map_or(DirectoryIndex::METADATA, |(index, _)| *index)
     }
 }
 

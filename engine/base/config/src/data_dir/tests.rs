@@ -84,11 +84,11 @@ fn a_directory_in_use_names_the_process() {
     let dir = tempfile::tempdir().unwrap();
     DataDir::probe(dir.path()).unwrap();
     let held = DataDir::open(dir.path(), NODE).unwrap();
-    let refused = DataDir::open(dir.path(), NODE).unwrap_err();
+    let rejected = DataDir::open(dir.path(), NODE).unwrap_err();
     let pid = std::process::id();
     assert!(
-        refused.to_string().contains(&format!("(process {pid})")),
-        "{refused}"
+        rejected.to_string().contains(&format!("(process {pid})")),
+        "{rejected}"
     );
     assert!(matches!(
         DataDir::probe(dir.path()),
@@ -102,8 +102,8 @@ fn a_directory_in_use_names_the_process() {
 fn foreign_files_are_not_modified() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "").unwrap();
-    let refused = DataDir::open(dir.path(), NODE).unwrap_err();
-    assert!(refused.to_string().contains("`thesis.tex`"), "{refused}");
+    let rejected = DataDir::open(dir.path(), NODE).unwrap_err();
+    assert!(rejected.to_string().contains("`thesis.tex`"), "{rejected}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::config::{Config, DiskMode};
 
 /// Upper bound, with headroom, on the locked memory of one shard's rings. See docs/performance.md,
 /// "Quirks that shaped the code".
-const LOCKED_A_SHARD: u64 = 2 << 20;
+const LOCKED_PER_SHARD: u64 = 2 << 20;
 
 /// `LimitMEMLOCK` of the packaged unit, which a drop-in must not lower.
 const PACKAGED_LOCKED: u64 = 64 << 20;
@@ -17,7 +17,7 @@ const DIRTY_BYTES: u64 = 256 << 20;
 /// The highest acceptable `vm.dirty_background_ratio`, in percent.
 const EARLY_WRITING: u64 = 5;
 
-pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
+pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
     checks.push(locked(host, config));
     checks.push(huge_pages(host));
     checks.push(swap(host));
@@ -33,18 +33,18 @@ fn locked(host: &Host, config: &Config) -> Check {
         return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
-    let wanted = LOCKED_A_SHARD * u64::from(config.cores.shards(cores).get());
+    let desired = LOCKED_PER_SHARD * u64::from(config.cores.shards(cores).get());
     let found = match limit {
         u64::MAX => "unlimited".to_owned(),
         limit => format!("{} KiB", limit >> 10),
     };
     Check::good(name, found, purpose)
-        .at_boot(BootSetting::limit("MEMLOCK", wanted.max(PACKAGED_LOCKED)))
+        .at_boot(BootSetting::limit("MEMLOCK", desired.max(PACKAGED_LOCKED)))
         .unless(
-            limit >= wanted,
+            limit >= desired,
             format!(
-                "ulimit -l {} (in a systemd unit: LimitMEMLOCK={wanted})",
-                wanted >> 10
+                "ulimit -l {} (in a systemd unit: LimitMEMLOCK={desired})",
+                desired >> 10
             ),
         )
 }
@@ -63,7 +63,7 @@ fn huge_pages(host: &Host) -> Check {
             let fix = format!("echo madvise > {file}");
             match chosen.as_str() {
                 "always" => check.lacking(fix),
-                "never" => check.worth_a_thought(fix),
+                "never" => check.needs_review(fix),
                 _ => check,
             }
         }
@@ -141,6 +141,6 @@ fn dirty(host: &Host, config: &Config) -> Check {
     match config.disk_mode {
         DiskMode::Buffered => check.lacking(fix),
         // The log itself bypasses the page cache.
-        DiskMode::Direct => check.worth_a_thought(fix),
+        DiskMode::Direct => check.needs_review(fix),
     }
 }

@@ -96,7 +96,7 @@ impl Check {
     }
 
     /// Marks the check as needing the operator's judgement, with a possible change.
-    fn worth_a_thought(self, fix: impl Into<String>) -> Self {
+    fn needs_review(self, fix: impl Into<String>) -> Self {
         Self {
             state: State::Consider,
             fix: Some(fix.into()),
@@ -130,10 +130,10 @@ impl Findings {
     #[must_use]
     pub fn of(host: &Host, config: &Config) -> Self {
         let mut checks = Vec::new();
-        processor::look(host, config, &mut checks);
-        memory::look(host, config, &mut checks);
-        network::look(host, &mut checks);
-        storage::look(host, config, &mut checks);
+        processor::check(host, config, &mut checks);
+        memory::check(host, config, &mut checks);
+        network::check(host, &mut checks);
+        storage::check(host, config, &mut checks);
         let fit = checks.iter().all(|check| check.state != State::Lacks);
         Self { fit, checks }
     }

@@ -14,7 +14,7 @@ const GRO_SINCE: (u32, u32) = (5, 0);
 /// socket.
 const WANTED_BACKLOG: u64 = 4096;
 
-pub(super) fn look(host: &Host, checks: &mut Vec<Check>) {
+pub(super) fn check(host: &Host, checks: &mut Vec<Check>) {
     checks.push(buffer(host, "udp-receive-buffer", "rmem_max"));
     checks.push(buffer(host, "udp-send-buffer", "wmem_max"));
     checks.push(offload(host));
@@ -75,7 +75,7 @@ fn backlog(host: &Host) -> Check {
     ));
     match length {
         WANTED_BACKLOG.. => check,
-        _ => check.worth_a_thought(format!(
+        _ => check.needs_review(format!(
             "sysctl -w net.core.netdev_max_backlog={WANTED_BACKLOG}"
         )),
     }
@@ -97,7 +97,7 @@ fn busy_poll(host: &Host) -> Check {
         .at_boot(enabled("net.core.busy_read", read));
     match (poll, read) {
         (1.., 1..) => check,
-        _ => check.worth_a_thought(
+        _ => check.needs_review(
             "sysctl -w net.core.busy_poll=50 -w net.core.busy_read=50 (not for loopback)",
         ),
     }

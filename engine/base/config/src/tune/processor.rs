@@ -20,7 +20,7 @@ const MANY_INTERRUPTS: u64 = 100_000;
 /// The share of device interrupts on one core, in percent, above which they count as unbalanced.
 const ONE_CORES_SHARE: u64 = 90;
 
-pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
+pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
     checks.push(cores(host, config));
     checks.push(quota(host));
     checks.push(isolation(host));
@@ -68,7 +68,7 @@ fn isolation(host: &Host) -> Check {
     );
     match host.text(&format!("{CPUS}/isolated")) {
         None => Check::unknown(name, "not reported by the kernel", purpose),
-        Some(list) if list.is_empty() => Check::good(name, "none", purpose).worth_a_thought(
+        Some(list) if list.is_empty() => Check::good(name, "none", purpose).needs_review(
             "isolcpus=1-N nohz_full=1-N on the kernel's command line, and taskset -c 1-N millrace",
         ),
         Some(list) => Check::good(name, list, purpose),
@@ -157,16 +157,16 @@ fn interrupts(host: &Host) -> Check {
             *core += count;
             sum += count;
         }
-        if busiest.is_none_or(|(most, _)| sum > most) {
+        if busiest.is_none_or(|(max, _)| sum > max) {
             busiest = Some((sum, number.trim()));
         }
     }
     let sum: u64 = by_core.iter().sum();
-    let most = by_core.iter().copied().max().unwrap_or(0);
+    let max = by_core.iter().copied().max().unwrap_or(0);
     let (true, Some((_, irq))) = (cores > 0, busiest) else {
         return Check::unknown(name, "not reported in /proc/interrupts", purpose);
     };
-    let share = (most * 100).checked_div(sum).unwrap_or(0);
+    let share = (max * 100).checked_div(sum).unwrap_or(0);
     let found = format!("{sum} device interrupts, {share} % of them on one of {cores} cores");
     let is_spread = cores == 1 || sum < MANY_INTERRUPTS || share <= ONE_CORES_SHARE;
     Check::good(name, found, purpose).unless(

@@ -18,7 +18,7 @@ const PACKAGED_OPEN_FILES: u64 = 65_536;
 /// All writes are a multiple of this size.
 const BLOCK: u64 = 4096;
 
-pub(super) fn look(host: &Host, config: &Config, checks: &mut Vec<Check>) {
+pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
     let mount = host.mount(&config.data_dir);
     checks.push(file_system(mount.as_ref(), &config.data_dir));
     checks.push(options(mount.as_ref()));
@@ -77,7 +77,7 @@ fn options(mount: Option<&Mount>) -> Check {
     }
     if mount.has("discard") {
         let fix = format!("mount -o remount,nodiscard {point}, and enable fstrim.timer");
-        return check("discard: removing a segment waits for the device").worth_a_thought(fix);
+        return check("discard: removing a segment waits for the device").needs_review(fix);
     }
     match ["noatime", "relatime", "lazytime"]
         .into_iter()
@@ -123,7 +123,7 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
         return Check::unknown(name, "not reported by the device", purpose);
     };
     let is_rotational = host.number(&format!("{queue}/rotational")) == Some(1);
-    let wanted = if is_rotational && chosen != "none" {
+    let desired = if is_rotational && chosen != "none" {
         "mq-deadline"
     } else {
         "none"
@@ -133,9 +133,9 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
         false => chosen.clone(),
     };
     let check = Check::good(name, found, purpose)
-        .unless(chosen == wanted, format!("echo {wanted} > {file}"));
+        .unless(chosen == desired, format!("echo {desired} > {file}"));
     match udev_match(host, queue) {
-        Some(disk) => check.at_boot(BootSetting::scheduler(&disk, wanted)),
+        Some(disk) => check.at_boot(BootSetting::scheduler(&disk, desired)),
         None => check,
     }
 }
@@ -176,7 +176,7 @@ fn write_cache(host: &Host, queue: Option<&str>) -> Check {
     let check = Check::good(name, found, purpose);
     match kind.as_str() {
         "write through" => check,
-        _ => check.worth_a_thought(
+        _ => check.needs_review(
             "use a device with power-loss protection; never set `write through` on one without",
         ),
     }
@@ -208,14 +208,14 @@ fn open_files(host: &Host, config: &Config) -> Check {
         return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
-    let wanted = crate::checks::wanted_open_files(config, config.cores.shards(cores).get().into());
+    let desired = crate::checks::wanted_open_files(config, config.cores.shards(cores).get().into());
     Check::good(name, limit.to_string(), purpose)
         .at_boot(BootSetting::limit(
             "NOFILE",
-            wanted.max(PACKAGED_OPEN_FILES),
+            desired.max(PACKAGED_OPEN_FILES),
         ))
         .unless(
-            limit >= wanted,
-            format!("ulimit -n {wanted} (in a systemd unit: LimitNOFILE={wanted})"),
+            limit >= desired,
+            format!("ulimit -n {desired} (in a systemd unit: LimitNOFILE={desired})"),
         )
 }

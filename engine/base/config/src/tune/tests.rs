@@ -73,19 +73,19 @@ struct Made {
 impl Made {
     /// Returns a tuned host with these files changed. `None` removes a file.
     fn with(changes: &[(&str, Option<&str>)]) -> Self {
-        let made = Self {
+        let created = Self {
             directory: tempfile::tempdir().unwrap(),
         };
         for (path, text) in GOOD {
-            made.write(path, text);
+            created.write(path, text);
         }
         for (path, text) in changes {
             match text {
-                Some(text) => made.write(path, text),
-                None => fs::remove_file(made.directory.path().join(path)).unwrap(),
+                Some(text) => created.write(path, text),
+                None => fs::remove_file(created.directory.path().join(path)).unwrap(),
             }
         }
-        made
+        created
     }
 
     fn write(&self, path: &str, text: &str) {

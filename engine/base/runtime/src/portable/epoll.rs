@@ -8,15 +8,15 @@ use std::ptr;
 use std::time::Duration;
 
 use super::files::Files;
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::home::Home;
 use crate::operation::Request;
 
 /// Maximum events per wait.
 const EVENTS: usize = 256;
 
-/// The epoll token of the bell.
-const BELL: u64 = u64::MAX;
+/// The epoll token of the doorbell.
+const DOORBELL: u64 = u64::MAX;
 
 /// The epoll backend: pending operations and their completions.
 pub(crate) struct Epoll {
@@ -51,7 +51,7 @@ impl Socket {
 }
 
 impl Epoll {
-    pub(crate) fn new(bell: &Bell) -> io::Result<Self> {
+    pub(crate) fn new(doorbell: &Doorbell) -> io::Result<Self> {
         // SAFETY: a system call with plain numbers.
         let epoll = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if epoll < 0 {
@@ -69,9 +69,9 @@ impl Epoll {
         };
         epoll.control(
             libc::EPOLL_CTL_ADD,
-            bell.descriptor(),
+            doorbell.descriptor(),
             libc::EPOLLIN as u32,
-            BELL,
+            DOORBELL,
         )?;
         Ok(epoll)
     }
@@ -89,7 +89,7 @@ impl Epoll {
     pub(crate) fn begin(&self, home: &Home, key: usize, request: Request) {
         match request {
             Request::Poll { descriptor, events } => self.wait_for(descriptor, key, events),
-            request => self.files.begin(key, request, &home.bell),
+            request => self.files.begin(key, request, &home.doorbell),
         }
     }
 
@@ -174,13 +174,13 @@ impl Epoll {
     }
 
     /// Waits for events, up to `time` or indefinitely. Returns whether there were any.
-    pub(super) fn wait(&self, bell: &Bell, time: Option<Duration>) -> bool {
+    pub(super) fn wait(&self, doorbell: &Doorbell, time: Option<Duration>) -> bool {
         let mut events = self.events.borrow_mut();
         self.wait_into(&mut events, time);
         let any = !events.is_empty();
         for event in events.drain(..) {
             match event.u64 {
-                BELL => bell.silence(),
+                DOORBELL => doorbell.silence(),
                 mark => self.is_ready(mark, event.events),
             }
         }
@@ -242,8 +242,8 @@ impl Epoll {
             // SAFETY: the buffer has capacity for `room` events, and `time` outlives the call.
             let count =
                 unsafe { libc::syscall(call, epoll, events.as_mut_ptr(), room, time, none, 0) };
-            let refused = io::Error::last_os_error().raw_os_error();
-            if count >= 0 || !matches!(refused, Some(libc::ENOSYS | libc::EPERM)) {
+            let rejected = io::Error::last_os_error().raw_os_error();
+            if count >= 0 || !matches!(rejected, Some(libc::ENOSYS | libc::EPERM)) {
                 return count as c_int;
             }
             // The kernel is older than Linux 5.11, or a system call filter denies the call.
@@ -261,7 +261,7 @@ impl Epoll {
 
     /// Waits at shutdown until the threads have returned all buffers.
     pub(crate) fn end(&self, home: &Home) {
-        const LOOK: Duration = Duration::from_micros(100);
+        const POLL_TIMEOUT: Duration = Duration::from_micros(100);
         loop {
             self.collect_files();
             for (key, result) in self.take_done() {
@@ -271,7 +271,7 @@ impl Epoll {
             if !home.operations().have_memory() {
                 return;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_TIMEOUT);
         }
     }
 }

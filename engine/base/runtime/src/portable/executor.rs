@@ -15,7 +15,7 @@ use slab::Slab;
 
 use super::epoll::Epoll;
 use super::queues::Queues;
-use crate::bell::{Bell, this_thread};
+use crate::doorbell::{Doorbell, this_thread};
 use crate::home::{self, Backend, Home};
 use crate::spin::Spinning;
 use crate::task::Class;
@@ -44,7 +44,7 @@ struct Tasks {
 struct Woken {
     shard: usize,
     tasks: Mutex<Vec<(Class, Runnable)>>,
-    bell: Arc<Bell>,
+    doorbell: Arc<Doorbell>,
 }
 
 impl Woken {
@@ -57,7 +57,7 @@ impl Woken {
             }
         }
         self.take_in(class, task);
-        self.bell.ring();
+        self.doorbell.ring();
     }
 
     fn take_in(&self, class: Class, task: Runnable) {
@@ -102,14 +102,14 @@ impl Drop for TaskGuard {
 }
 
 impl Tasks {
-    fn new(bell: &Arc<Bell>) -> Rc<Self> {
+    fn new(doorbell: &Arc<Doorbell>) -> Rc<Self> {
         Rc::new(Self {
             queues: RefCell::default(),
             alive: RefCell::default(),
             woken: Arc::new(Woken {
                 shard: this_thread(),
                 tasks: Mutex::default(),
-                bell: Arc::clone(bell),
+                doorbell: Arc::clone(doorbell),
             }),
         })
     }
@@ -123,9 +123,9 @@ impl Tasks {
             let Some((class, task)) = next else { break };
             task.run();
             let now = Instant::now();
-            let took = now - last;
-            self.queues.borrow_mut().ran(class, took);
-            (last, ran) = (now, ran + took);
+            let elapsed = now - last;
+            self.queues.borrow_mut().ran(class, elapsed);
+            (last, ran) = (now, ran + elapsed);
             if now >= until {
                 break;
             }
@@ -175,7 +175,7 @@ impl Drop for Running {
 struct Main {
     is_woken: AtomicBool,
     shard: usize,
-    bell: Arc<Bell>,
+    doorbell: Arc<Doorbell>,
 }
 
 impl Wake for Main {
@@ -186,23 +186,23 @@ impl Wake for Main {
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
         if this_thread() != self.shard {
-            self.bell.ring();
+            self.doorbell.ring();
         }
     }
 }
 
 /// Runs `future` and the tasks that it spawns on this thread, until `future` completes.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
-    let home = Home::new(|bell| Ok(Backend::Portable(Epoll::new(bell)?)))?;
+    let home = Home::new(|doorbell| Ok(Backend::Portable(Epoll::new(doorbell)?)))?;
     let home = Rc::new(home);
     let _installed = home::install(&home);
-    let tasks = Tasks::new(&home.bell);
+    let tasks = Tasks::new(&home.doorbell);
     TASKS.set(Some(Rc::clone(&tasks)));
     let _running = Running(Rc::clone(&tasks));
     let main = Arc::new(Main {
         is_woken: AtomicBool::new(true),
         shard: this_thread(),
-        bell: Arc::clone(&home.bell),
+        doorbell: Arc::clone(&home.doorbell),
     });
     let waker = Waker::from(Arc::clone(&main));
     let mut cx = Context::from_waker(&waker);
@@ -216,22 +216,22 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
         }
         tasks.run(&home);
         let can_run = main.is_woken.load(Ordering::SeqCst) || !tasks.queues.borrow().are_empty();
-        look(&home, &tasks, &mut spinning, can_run);
+        poll_events(&home, &tasks, &mut spinning, can_run);
     }
 }
 
 /// Wakes the tasks whose events have occurred. Unless `can_run`, first sleeps until there is an
 /// event.
-fn look(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
+fn poll_events(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
     let Backend::Portable(epoll) = &home.backend else {
         unreachable!("this event loop uses epoll");
     };
     if can_run || home.is_turn_awaited() || epoll.has_done() {
-        epoll.wait(&home.bell, Some(Duration::ZERO));
+        epoll.wait(&home.doorbell, Some(Duration::ZERO));
     } else {
         wait(home, epoll, spinning);
     }
-    if home.bell.take_rung() {
+    if home.doorbell.take_rung() {
         tasks.take_woken();
         epoll.collect_files();
     }
@@ -248,13 +248,14 @@ fn wait(home: &Home, epoll: &Epoll, spinning: &mut Spinning) {
     match home.awake_until(now) {
         Some(awake) if spinning.may_begin(now) => {
             let until = next.map_or(awake, |next| next.min(awake));
-            let has_events = || epoll.wait(&home.bell, Some(Duration::ZERO)) || home.bell.is_rung();
+            let has_events =
+                || epoll.wait(&home.doorbell, Some(Duration::ZERO)) || home.doorbell.is_rung();
             spinning.spin(now, until, has_events);
         }
         _ => {
             let time = next.map(|next| next.saturating_duration_since(now));
-            home.bell.sleep_unless_rung(|| {
-                epoll.wait(&home.bell, time);
+            home.doorbell.sleep_unless_rung(|| {
+                epoll.wait(&home.doorbell, time);
             });
         }
     }
@@ -274,14 +275,14 @@ where
     let thread = std::thread::Builder::new().name(name.to_owned());
     thread.spawn(move || {
         if let Some(core) = core {
-            keep_to(core);
+            pin_to_core(core);
         }
         run(async move { shard().await })
     })
 }
 
 /// Pins this thread to one core. A failure is ignored.
-fn keep_to(core: usize) {
+fn pin_to_core(core: usize) {
     // SAFETY: an all-zero `cpu_set_t` is valid, and the call reads only that set.
     unsafe {
         let mut cores: libc::cpu_set_t = std::mem::zeroed();

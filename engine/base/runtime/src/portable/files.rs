@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::operation::Request;
 use crate::pool::{FILE_THREADS, Pool};
 
@@ -24,8 +24,8 @@ struct Sent(Request);
 unsafe impl Send for Sent {}
 
 impl Sent {
-    fn carry_out(self) -> i32 {
-        carry_out(self.0)
+    fn execute(self) -> i32 {
+        execute(self.0)
     }
 }
 
@@ -37,15 +37,15 @@ impl Files {
         }
     }
 
-    /// Starts an operation and rings the bell when it completes.
-    pub(super) fn begin(&self, key: usize, request: Request, bell: &Arc<Bell>) {
-        let (done, bell, sent) = (Arc::clone(&self.done), Arc::clone(bell), Sent(request));
+    /// Starts an operation and rings the doorbell when it completes.
+    pub(super) fn begin(&self, key: usize, request: Request, doorbell: &Arc<Doorbell>) {
+        let (done, doorbell, sent) = (Arc::clone(&self.done), Arc::clone(doorbell), Sent(request));
         self.threads.run(Box::new(move || {
-            let result = sent.carry_out();
+            let result = sent.execute();
             let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
             done.push((key, result));
             drop(done);
-            bell.ring();
+            doorbell.ring();
         }));
     }
 
@@ -66,7 +66,7 @@ impl Files {
 
 /// Executes a request. As with io_uring, the result is a byte count, a descriptor or a negated
 /// error number.
-fn carry_out(request: Request) -> i32 {
+fn execute(request: Request) -> i32 {
     loop {
         let result = call(request);
         if result >= 0 {

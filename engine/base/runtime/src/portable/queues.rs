@@ -17,18 +17,18 @@ pub(super) struct Queues {
 struct Queue {
     ready: VecDeque<Runnable>,
     /// The run time of the queue's tasks, divided by its shares.
-    had: u64,
+    weighted_runtime: u64,
     /// Tasks that were ready when the current turn began and have not run yet.
     left: usize,
 }
 
 impl Queues {
     pub(super) fn push(&mut self, class: Class, task: Runnable) {
-        let behind = self.busy().map(|queue| queue.had).min();
+        let behind = self.busy().map(|queue| queue.weighted_runtime).min();
         let queue = &mut self.queues[class.index()];
         if queue.ready.is_empty() {
             // An idle queue earns no credit, because it would then starve the others.
-            queue.had = queue.had.max(behind.unwrap_or_default());
+            queue.weighted_runtime = queue.weighted_runtime.max(behind.unwrap_or_default());
         }
         queue.ready.push_back(task);
     }
@@ -41,7 +41,7 @@ impl Queues {
     pub(super) fn pop(&mut self) -> Option<(Class, Runnable)> {
         let busy = Class::ALL.into_iter();
         let busy = busy.filter(|class| !self.queues[class.index()].ready.is_empty());
-        let class = busy.min_by_key(|class| self.queues[class.index()].had)?;
+        let class = busy.min_by_key(|class| self.queues[class.index()].weighted_runtime)?;
         let queue = &mut self.queues[class.index()];
         queue.left = queue.left.saturating_sub(1);
         queue.ready.pop_front().map(|task| (class, task))
@@ -52,7 +52,7 @@ impl Queues {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         // Charge at least a nanosecond, so that no poll is free.
         let had = nanos.max(1) * 1000 / class.shares() as u64;
-        self.queues[class.index()].had += had;
+        self.queues[class.index()].weighted_runtime += had;
     }
 
     pub(super) fn are_empty(&self) -> bool {

@@ -44,12 +44,12 @@ impl Jobs {
     /// Returns whether the shard has no pending jobs.
     pub(super) fn are_none_of(&self, shard: &Site) -> bool {
         let jobs = self.0.borrow();
-        jobs.values().all(|job| job.shard.place != shard.place)
+        jobs.values().all(|job| job.shard.site_id != shard.site_id)
     }
 
     /// Drops the pending jobs of a process, whose threads end with it.
     pub(super) fn end(&self, process: ProcessId) {
-        let is_its = |job: &mut Waiting| job.shard.place.process == process;
+        let is_its = |job: &mut Waiting| job.shard.site_id.process == process;
         let mut jobs = self.0.borrow_mut();
         let ended: Vec<_> = jobs.extract_if(.., |_, job| is_its(job)).collect();
         drop(jobs);
@@ -62,13 +62,13 @@ impl Waiting {
     fn run(self) {
         self.shard.trace(Event::Job);
         let no_home = Cell::new(None);
-        let _inside = self.shard.beside().enter(&no_home);
+        let _inside = self.shard.for_blocking_thread().enter(&no_home);
         (self.job)();
     }
 
     fn end(self) {
         let no_home = Cell::new(None);
-        let _inside = self.shard.beside().enter(&no_home);
+        let _inside = self.shard.for_blocking_thread().enter(&no_home);
         drop(self.job);
     }
 }

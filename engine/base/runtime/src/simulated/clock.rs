@@ -46,12 +46,12 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Creates a random clock for a simulation that started at the real time `began`.
-    pub(super) fn draw(began: Instant, random: &mut fastrand::Rng) -> Self {
-        let mut up_to = |most: Duration| most.mul_f64(random.f64());
+    /// Creates a random clock for a simulation that started at the real time `started_at`.
+    pub(super) fn draw(started_at: Instant, random: &mut fastrand::Rng) -> Self {
+        let mut up_to = |max: Duration| max.mul_f64(random.f64());
         let (up, wrong) = (up_to(UPTIME), up_to(WALL_ERROR));
         Self {
-            first: began + up,
+            first: started_at + up,
             rate: random.u64(MILLION - DRIFT..=MILLION + DRIFT),
             wall: Cell::new((Moment(0), FIRST_WALL + wrong)),
         }
@@ -89,8 +89,8 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..10_000 {
             let clock = Clock::draw(Instant::now(), &mut random);
-            let most = 1 << random.u32(1..60);
-            let at = clock.first + Duration::from_nanos(random.u64(1..most));
+            let max = 1 << random.u32(1..60);
+            let at = clock.first + Duration::from_nanos(random.u64(1..max));
             let moment = clock.moment_of(at);
             assert!(clock.now(moment) >= at);
             assert!(clock.now(Moment(moment.0 - 1)) < at);

@@ -97,19 +97,19 @@ pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs one poll of a task at `place`.
-pub(super) fn poll(place: SiteId, run: impl FnOnce()) {
-    RUNNING.set((place.process.0 < BELOW.get()).then_some(place));
+/// Runs one poll of a task at `site_id`.
+pub(super) fn poll(site_id: SiteId, run: impl FnOnce()) {
+    RUNNING.set((site_id.process.0 < BELOW.get()).then_some(site_id));
     count(Cost::Poll);
     run();
     RUNNING.set(None);
 }
 
-/// Records that a task at `place` is woken.
-pub(super) fn wake(place: SiteId) {
+/// Records that a task at `site_id` is woken.
+pub(super) fn wake(site_id: SiteId) {
     if RUNNING
         .get()
-        .is_some_and(|it| it.process == place.process && it.shard != place.shard)
+        .is_some_and(|it| it.process == site_id.process && it.shard != site_id.shard)
     {
         count(Cost::CrossShardWake);
     }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::draws::Draws;
+use super::random_streams::RandomStreams;
 use super::site::ProcessId;
 
 /// A task's arrival at a fault point.
@@ -20,14 +20,14 @@ pub struct FaultPointHit {
 /// The enabled fault points, each with its maximum delay.
 #[derive(Default)]
 pub(super) struct FaultPoints {
-    longest: RefCell<BTreeMap<&'static str, Duration>>,
+    max_delay: RefCell<BTreeMap<&'static str, Duration>>,
     /// Arrivals that have not been taken yet.
     pending_hits: RefCell<VecDeque<FaultPointHit>>,
 }
 
 impl FaultPoints {
     pub(super) fn set(&self, name: &'static str, longest: Option<Duration>) {
-        let mut all = self.longest.borrow_mut();
+        let mut all = self.max_delay.borrow_mut();
         match longest {
             Some(longest) => all.insert(name, longest),
             None => all.remove(name),
@@ -35,8 +35,12 @@ impl FaultPoints {
     }
 
     /// Records an arrival and returns its delay, or `None` if the fault point is disabled.
-    pub(super) fn begin(&self, fault_point: FaultPointHit, draws: &Draws) -> Option<Duration> {
-        let longest = *self.longest.borrow().get(fault_point.name)?;
+    pub(super) fn begin(
+        &self,
+        fault_point: FaultPointHit,
+        draws: &RandomStreams,
+    ) -> Option<Duration> {
+        let longest = *self.max_delay.borrow().get(fault_point.name)?;
         self.pending_hits.borrow_mut().push_back(fault_point);
         Some(draws.delay(longest))
     }

@@ -24,10 +24,10 @@
 mod blocking_jobs;
 mod clock;
 pub mod counts;
-mod draws;
 mod fault_points;
 pub mod network;
 mod overload;
+mod random_streams;
 mod ready;
 mod shard;
 mod site;
@@ -37,7 +37,7 @@ mod world;
 
 pub use fault_points::FaultPointHit;
 pub use overload::Overload;
-pub use site::{ProcessId, ShardId, SiteId, is_here};
+pub use site::{ProcessId, ShardId, SiteId, is_in_simulation};
 pub(crate) use site::{fault_point, now, place, random, should_yield, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

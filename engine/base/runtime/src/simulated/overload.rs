@@ -18,7 +18,7 @@ pub struct Overload {
     /// One in this many tasks is delayed.
     pub one_in: u64,
     /// The maximum delay.
-    pub longest: Duration,
+    pub max_delay: Duration,
 }
 
 /// The overloaded processes and their delayed tasks.
@@ -42,7 +42,7 @@ impl LateTasks {
     /// Delays the task, or returns it if it should run now.
     pub(super) fn hold(&self, shared: &Shared, mut ready: Ready) -> Option<Ready> {
         let overloads = self.overloads.borrow();
-        let Some((overload, salt)) = overloads.get(&ready.place.process) else {
+        let Some((overload, salt)) = overloads.get(&ready.site_id.process) else {
             return Some(ready);
         };
         let lot = fastrand::Rng::with_seed(ready.task ^ (salt << 32)).u64(..overload.one_in);
@@ -50,7 +50,7 @@ impl LateTasks {
             return Some(ready);
         }
         ready.has_waited = true;
-        let at = shared.now().after(shared.draws.delay(overload.longest));
+        let at = shared.now().after(shared.draws.delay(overload.max_delay));
         self.waiting.borrow_mut().insert((at, ready.task), ready);
         None
     }
@@ -64,14 +64,14 @@ impl LateTasks {
     pub(super) fn run_due(&self, shared: &Shared) {
         while self.next().is_some_and(|next| next <= shared.now()) {
             let first = self.waiting.borrow_mut().pop_first();
-            shared.ready.put_back(first.map(|(_, ready)| ready));
+            shared.ready.reinsert(first.map(|(_, ready)| ready));
         }
     }
 
     /// Releases all delayed tasks of a process.
     pub(super) fn release(&self, shared: &Shared, process: ProcessId) {
         let mut waiting = self.waiting.borrow_mut();
-        let its = waiting.extract_if(.., |_, ready| ready.place.process == process);
-        shared.ready.put_back(its.map(|(_, ready)| ready));
+        let its = waiting.extract_if(.., |_, ready| ready.site_id.process == process);
+        shared.ready.reinsert(its.map(|(_, ready)| ready));
     }
 }

@@ -5,11 +5,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_task::Runnable;
 
 use super::site::SiteId;
-use crate::bell::this_thread;
+use crate::doorbell::this_thread;
 
 /// A task that is ready to run.
 pub(super) struct Ready {
-    pub(super) place: SiteId,
+    pub(super) site_id: SiteId,
     pub(super) task: u64,
     pub(super) runnable: Runnable,
     /// Whether the task has already served an overload delay.
@@ -45,13 +45,13 @@ impl ReadyTasks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn push(&self, place: SiteId, task: u64, runnable: Runnable) {
+    pub(super) fn push(&self, site_id: SiteId, task: u64, runnable: Runnable) {
         let mut state = self.state();
         let before = state.count;
         state.count += 1;
         state.is_disturbed |= this_thread() != self.thread;
         state.tasks.push(Ready {
-            place,
+            site_id,
             task,
             runnable,
             has_waited: false,
@@ -78,18 +78,18 @@ impl ReadyTasks {
         let mut state = self.state();
         state
             .tasks
-            .extract_if(.., |ready| which(ready.place))
+            .extract_if(.., |ready| which(ready.site_id))
             .collect()
     }
 
     /// Reinserts tasks that were removed.
-    pub(super) fn put_back(&self, tasks: impl IntoIterator<Item = Ready>) {
+    pub(super) fn reinsert(&self, tasks: impl IntoIterator<Item = Ready>) {
         self.state().tasks.extend(tasks);
     }
 
     /// Removes all tasks of one shard.
-    pub(super) fn take_all_of(&self, place: SiteId) -> Vec<Ready> {
-        self.take_all(|of| of == place)
+    pub(super) fn take_all_of(&self, site_id: SiteId) -> Vec<Ready> {
+        self.take_all(|of| of == site_id)
     }
 
     pub(super) fn are_none(&self) -> bool {
@@ -102,9 +102,9 @@ impl ReadyTasks {
     }
 
     /// Returns whether any of the first `count` tasks to become ready still waits on this shard.
-    pub(super) fn any_of_first(&self, count: u64, place: SiteId) -> bool {
+    pub(super) fn any_of_first(&self, count: u64, site_id: SiteId) -> bool {
         let state = self.state();
-        let mut of_shard = state.tasks.iter().filter(|ready| ready.place == place);
+        let mut of_shard = state.tasks.iter().filter(|ready| ready.site_id == site_id);
         of_shard.any(|ready| ready.before < count)
     }
 }

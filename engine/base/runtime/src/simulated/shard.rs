@@ -62,7 +62,7 @@ impl Shard {
         }
         self.site().trace(Event::Poll(ready.task));
         let inside = self.site().enter(&self.current);
-        counts::poll(self.site().place, || {
+        counts::poll(self.site().site_id, || {
             ready.runnable.run();
         });
         drop(inside);
@@ -73,7 +73,7 @@ impl Shard {
     fn end_turn(&self) {
         let site = self.site();
         let ready = &site.shared.ready;
-        if self.home.is_turn_awaited() && !ready.any_of_first(self.turn.get(), site.place) {
+        if self.home.is_turn_awaited() && !ready.any_of_first(self.turn.get(), site.site_id) {
             self.turn.set(ready.count());
             self.home.wake(site.now(), true, empty());
         }

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use super::blocking_jobs::Jobs;
 use super::clock::{Clock, Moment};
 use super::counts::{Cost, count};
-use super::draws::Draws;
 use super::fault_points::{FaultPointHit, FaultPoints};
 use super::network::Network;
+use super::random_streams::RandomStreams;
 use super::ready::ReadyTasks;
 use super::trace::{Event, Trace};
 use crate::home::{self, Current};
@@ -43,7 +43,7 @@ impl SiteId {
 pub(super) struct Shared {
     now: Cell<Moment>,
     numbers: Cell<u64>,
-    pub(super) draws: Draws,
+    pub(super) draws: RandomStreams,
     pub(super) trace: Trace,
     pub(super) ready: Arc<ReadyTasks>,
     pub(super) jobs: Jobs,
@@ -53,7 +53,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(seed: u64) -> Self {
-        let draws = Draws::new(seed);
+        let draws = RandomStreams::new(seed);
         Self {
             now: Cell::default(),
             numbers: Cell::default(),
@@ -73,7 +73,7 @@ impl Shared {
     pub(super) fn go_on_to(&self, moment: Moment) {
         assert!(moment >= self.now(), "time must not go backwards");
         if self.now.replace(moment) < moment {
-            self.trace.time_goes_on();
+            self.trace.time_advanced();
         }
     }
 
@@ -87,7 +87,7 @@ impl Shared {
 pub(super) struct Site {
     pub(super) shared: Rc<Shared>,
     pub(super) clock: Rc<Clock>,
-    pub(super) place: SiteId,
+    pub(super) site_id: SiteId,
 }
 
 thread_local! {
@@ -106,7 +106,7 @@ impl Site {
         Rc::new(Self {
             shared: Rc::clone(shared),
             clock: Rc::clone(clock),
-            place: SiteId {
+            site_id: SiteId {
                 process,
                 shard,
                 number,
@@ -115,8 +115,8 @@ impl Site {
     }
 
     /// Creates the context for a blocking thread of this shard.
-    pub(super) fn beside(&self) -> Rc<Self> {
-        let SiteId { process, shard, .. } = self.place;
+    pub(super) fn for_blocking_thread(&self) -> Rc<Self> {
+        let SiteId { process, shard, .. } = self.site_id;
         Self::new(&self.shared, &self.clock, process, shard)
     }
 
@@ -125,13 +125,15 @@ impl Site {
     }
 
     pub(super) fn trace(&self, event: Event) {
-        self.shared.trace.add(self.shared.now(), self.place, event);
+        self.shared
+            .trace
+            .add(self.shared.now(), self.site_id, event);
     }
 
     /// Makes this the current context, with `home` as its runtime state, until the guard is
     /// dropped.
-    pub(super) fn enter<'a>(self: &Rc<Self>, home: &'a Cell<Option<Current>>) -> Inside<'a> {
-        Inside {
+    pub(super) fn enter<'a>(self: &Rc<Self>, home: &'a Cell<Option<Current>>) -> SiteGuard<'a> {
+        SiteGuard {
             site_before: HERE.replace(Some(Rc::clone(self))),
             home_before: home::exchange(home.take()),
             home,
@@ -140,13 +142,13 @@ impl Site {
 }
 
 /// The guard of [`Site::enter`], which restores the previous context.
-pub(super) struct Inside<'a> {
+pub(super) struct SiteGuard<'a> {
     site_before: Option<Rc<Site>>,
     home_before: Option<Current>,
     home: &'a Cell<Option<Current>>,
 }
 
-impl Drop for Inside<'_> {
+impl Drop for SiteGuard<'_> {
     fn drop(&mut self) {
         self.home.set(home::exchange(self.home_before.take()));
         let left = HERE.replace(self.site_before.take());
@@ -156,13 +158,13 @@ impl Drop for Inside<'_> {
 
 /// Calls `query` with the current context. Returns `None` outside of a simulation.
 fn here<T>(query: impl FnOnce(&Site) -> T) -> Option<T> {
-    let answer = HERE.try_with(|here| here.borrow().as_deref().map(query));
-    answer.ok().flatten()
+    let response = HERE.try_with(|here| here.borrow().as_deref().map(query));
+    response.ok().flatten()
 }
 
 /// Returns whether the caller runs in a simulation.
 #[must_use]
-pub fn is_here() -> bool {
+pub fn is_in_simulation() -> bool {
     here(|_| ()).is_some()
 }
 
@@ -182,7 +184,7 @@ pub(super) fn shared() -> Rc<Shared> {
 pub(crate) fn now() -> Option<Instant> {
     count(Cost::ClockRead);
     here(|site| {
-        site.shared.trace.count_clock_read(site.place);
+        site.shared.trace.count_clock_read(site.site_id);
         site.now()
     })
 }
@@ -197,13 +199,13 @@ pub(crate) fn random() -> Option<u64> {
 }
 
 pub(crate) fn place() -> Option<SiteId> {
-    here(|site| site.place)
+    here(|site| site.site_id)
 }
 
 /// Returns the delay for a task that reaches this fault point, if any.
 pub(crate) fn fault_point(name: &'static str) -> Option<Duration> {
     here(|site| {
-        let (shared, process) = (&site.shared, site.place.process);
+        let (shared, process) = (&site.shared, site.site_id.process);
         shared
             .fault_points
             .begin(FaultPointHit { process, name }, &shared.draws)

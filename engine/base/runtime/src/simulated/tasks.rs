@@ -50,11 +50,11 @@ impl Tasks {
             let _ends = ends;
             task.await
         };
-        let (place, number) = (self.site.place, self.site.shared.number());
+        let (site_id, number) = (self.site.site_id, self.site.shared.number());
         let ready = Arc::clone(&self.site.shared.ready);
         let schedule = move |runnable| {
-            counts::wake(place);
-            ready.push(place, number, runnable);
+            counts::wake(site_id);
+            ready.push(site_id, number, runnable);
         };
         counts::count(Cost::Task);
         let (runnable, task) = async_task::spawn_local(task, schedule);
@@ -65,12 +65,12 @@ impl Tasks {
     }
 
     /// Schedules a simulated blocking job.
-    pub(crate) fn run_beside(&self, job: Job) {
+    pub(crate) fn run_blocking(&self, job: Job) {
         self.site.shared.jobs.add(&self.site, job);
     }
 
     /// Returns whether the shard has no pending blocking jobs.
-    pub(crate) fn is_idle_beside(&self) -> bool {
+    pub(crate) fn is_blocking_pool_idle(&self) -> bool {
         self.site.shared.jobs.are_none_of(&self.site)
     }
 
@@ -81,6 +81,6 @@ impl Tasks {
         drop(alive);
         // Waking puts every task in the ready set, from which it can be taken.
         wakers.into_iter().for_each(Waker::wake);
-        self.site.shared.ready.take_all_of(self.site.place)
+        self.site.shared.ready.take_all_of(self.site.site_id)
     }
 }

@@ -7,10 +7,10 @@ use super::site::SiteId;
 
 /// Polls without time advancing after which the program is considered livelocked. A real program
 /// would have been busy for a second.
-const MOST_POLLS: u32 = 1_000_000;
+const MAX_POLLS: u32 = 1_000_000;
 
 /// Maximum clock reads in one poll. A loop that waits for the time to change would never end.
-const MOST_QUESTIONS: u32 = 1_000_000;
+const MAX_CLOCK_READS: u32 = 1_000_000;
 
 /// An event on a shard.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ pub(super) struct Trace {
     /// Polls since time last advanced.
     polls: Cell<u32>,
     /// Clock reads in the current poll.
-    questions: Cell<u32>,
+    clock_reads: Cell<u32>,
 }
 
 impl Trace {
@@ -61,36 +61,36 @@ impl Trace {
     ///
     /// # Panics
     /// If the tasks are livelocked.
-    pub(super) fn add(&self, at: Moment, place: SiteId, event: Event) {
+    pub(super) fn add(&self, at: Moment, site_id: SiteId, event: Event) {
         // If two runs of one seed differ, these lines show where they diverge.
-        tracing::trace!(nanos = at.0, ?place, ?event);
+        tracing::trace!(nanos = at.0, place = ?site_id, ?event);
         let [kind, task] = event.words();
-        let words = [at.0, place.number(), kind, task];
+        let words = [at.0, site_id.number(), kind, task];
         self.hash.set(words.into_iter().fold(self.hash.get(), mix));
-        self.questions.set(0);
+        self.clock_reads.set(0);
         if let Event::Poll(_) = event {
             self.polls.set(self.polls.get() + 1);
             self.all_polls.set(self.all_polls.get() + 1);
             assert!(
-                self.polls.get() <= MOST_POLLS,
-                "livelock: {MOST_POLLS} polls while the clock did not advance; the last was {event:?} of {place:?}"
+                self.polls.get() <= MAX_POLLS,
+                "livelock: {MAX_POLLS} polls while the clock did not advance; the last was {event:?} of {site_id:?}"
             );
         }
     }
 
-    /// Counts a clock read at `place`.
+    /// Counts a clock read at `site_id`.
     ///
     /// # Panics
     /// If the task spins on the clock, which does not advance during a poll.
-    pub(super) fn count_clock_read(&self, place: SiteId) {
-        self.questions.set(self.questions.get() + 1);
+    pub(super) fn count_clock_read(&self, site_id: SiteId) {
+        self.clock_reads.set(self.clock_reads.get() + 1);
         assert!(
-            self.questions.get() <= MOST_QUESTIONS,
-            "a busy loop is waiting for the clock, which cannot advance while it runs: {place:?}"
+            self.clock_reads.get() <= MAX_CLOCK_READS,
+            "a busy loop is waiting for the clock, which cannot advance while it runs: {site_id:?}"
         );
     }
 
-    pub(super) fn time_goes_on(&self) {
+    pub(super) fn time_advanced(&self) {
         self.polls.set(0);
     }
 }

@@ -19,7 +19,7 @@ use super::trace::Event;
 pub struct World {
     seed: u64,
     /// The real time at the start, needed because an [`Instant`] cannot be created from a number.
-    began: Instant,
+    started_at: Instant,
     shared: Rc<Shared>,
     clocks: RefCell<BTreeMap<ProcessId, Rc<Clock>>>,
     shards: RefCell<BTreeMap<(ProcessId, ShardId), Rc<Shard>>>,
@@ -36,7 +36,7 @@ impl World {
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
-            began: Instant::now(),
+            started_at: Instant::now(),
             shared: Rc::new(Shared::new(seed)),
             clocks: RefCell::default(),
             shards: RefCell::default(),
@@ -82,7 +82,7 @@ impl World {
             if holds() {
                 return true;
             }
-            if !self.go_on(end) {
+            if !self.advance(end) {
                 return false;
             }
         }
@@ -117,7 +117,7 @@ impl World {
     }
 
     fn end_by(&self, process: ProcessId, has_power: bool) {
-        let calls = site::place().map(|place| place.process);
+        let calls = site::place().map(|site_id| site_id.process);
         assert!(calls != Some(process), "a process cannot terminate itself");
         self.resume(process);
         self.late.release(&self.shared, process);
@@ -154,7 +154,7 @@ impl World {
     pub fn resume(&self, process: ProcessId) {
         let waiting = self.paused.borrow_mut().remove(&process);
         if let Some(waiting) = waiting {
-            self.shared.ready.put_back(waiting);
+            self.shared.ready.reinsert(waiting);
             for shard in self.shards_of(process) {
                 self.set_alarm(&shard, shard.next());
             }
@@ -236,7 +236,7 @@ impl World {
     fn clock(&self, process: ProcessId) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
         let draws = &self.shared.draws;
-        let draw = || Rc::new(draws.for_clock(|random| Clock::draw(self.began, random)));
+        let draw = || Rc::new(draws.for_clock(|random| Clock::draw(self.started_at, random)));
         Rc::clone(clocks.entry(process).or_insert_with(draw))
     }
 
@@ -266,7 +266,7 @@ impl World {
         let Some(next) = self.late.hold(&self.shared, next) else {
             return true;
         };
-        let of = (next.place.process, next.place.shard);
+        let of = (next.site_id.process, next.site_id.shard);
         let shard = self.shards.borrow().get(&of).map(Rc::clone);
         let shard = shard.expect("a shard ends after its tasks");
         shard.run(next);
@@ -280,7 +280,7 @@ impl World {
             let its = self
                 .shared
                 .ready
-                .take_all(|place| place.process == *process);
+                .take_all(|site_id| site_id.process == *process);
             waiting.extend(its);
         }
     }
@@ -290,12 +290,12 @@ impl World {
         if before == at {
             return;
         }
-        let (place, mut alarms) = (shard.tasks.site.place, self.alarms.borrow_mut());
+        let (site_id, mut alarms) = (shard.tasks.site.site_id, self.alarms.borrow_mut());
         if let Some(before) = before {
-            alarms.remove(&(before, place.process, place.shard));
+            alarms.remove(&(before, site_id.process, site_id.shard));
         }
         if let Some(at) = at {
-            alarms.insert((at, place.process, place.shard));
+            alarms.insert((at, site_id.process, site_id.shard));
         }
     }
 
@@ -313,7 +313,7 @@ impl World {
 
     /// Advances time to the next event, or to `end` if there is none before it. Returns whether
     /// there was an event.
-    fn go_on(&self, end: Moment) -> bool {
+    fn advance(&self, end: Moment) -> bool {
         self.set_paused_aside();
         if !self.shared.ready.are_none() {
             // The `holds` callback has started or ended something.
@@ -362,7 +362,7 @@ pub struct Outcome<T>(Rc<RefCell<Option<T>>>);
 impl<T> Outcome<T> {
     /// Returns whether the task has completed and its result has not been taken.
     #[must_use]
-    pub fn is_there(&self) -> bool {
+    pub fn has_result(&self) -> bool {
         self.0.borrow().is_some()
     }
 

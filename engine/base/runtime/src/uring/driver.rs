@@ -16,18 +16,18 @@ use crate::spin::Spinning;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
 /// A shard does not depend on them, and each check costs several system calls.
-const LOOK: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Replaces [`LOOK`] in an application's executor, which may depend on them, and after a shard's
+/// Replaces [`POLL_INTERVAL`] in an application's executor, which may depend on them, and after a shard's
 /// main task has ended.
-pub(crate) const SHORT_LOOK: Duration = Duration::from_millis(5);
+pub(crate) const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long the executor keeps napping after its last event before it parks, which costs about 17
 /// system calls. A nap needs a limit because glommio counts it as run time, and its accounting
 /// overflows after 73 minutes.
 const BUSY: Duration = Duration::from_secs(60);
 
-/// Replaces [`BUSY`] where [`SHORT_LOOK`] applies.
+/// Replaces [`BUSY`] where [`SHORT_POLL_INTERVAL`] applies.
 const SHORT_BUSY: Duration = Duration::from_millis(10);
 
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
@@ -56,7 +56,7 @@ enum Next {
 
 struct Driver {
     /// When glommio last polled its own rings.
-    looked: Instant,
+    polled_at: Instant,
     /// The time of the last event.
     busy: Instant,
     spinning: Spinning,
@@ -70,7 +70,7 @@ async fn drive(home: Rc<Home>) {
     };
     let now = Instant::now();
     let mut driver = Driver {
-        looked: now,
+        polled_at: now,
         busy: now,
         spinning: Spinning::default(),
         posted: Vec::new(),
@@ -78,21 +78,21 @@ async fn drive(home: Rc<Home>) {
     loop {
         let (next, now) = driver.step(&home, ring, Instant::now());
         ring.submit();
-        ring.backstop.set(now);
+        ring.fallback_timers.set(now);
         match next {
-            Next::Yield => give_way().await,
+            Next::Yield => yield_to_ready().await,
             Next::Look => {
                 round(ROUND).await;
-                driver.looked = Instant::now();
+                driver.polled_at = Instant::now();
             }
             Next::Park => {
                 let next = home.timers().next();
-                if home.bell.begin_nap() {
+                if home.doorbell.begin_nap() {
                     ring.park(next).await;
                 }
-                home.bell.end_nap();
-                give_way().await;
-                driver.looked = Instant::now();
+                home.doorbell.end_nap();
+                yield_to_ready().await;
+                driver.polled_at = Instant::now();
             }
         }
     }
@@ -100,7 +100,7 @@ async fn drive(home: Rc<Home>) {
 
 /// Yields to all ready tasks. This is also needed after a wake-up by glommio: queues activated in
 /// the same iteration rank equally, whatever their shares, and the first one woken runs first.
-async fn give_way() {
+async fn yield_to_ready() {
     glommio::executor().yield_task_queue_now().await;
 }
 
@@ -123,15 +123,15 @@ async fn round(mut time: Duration) {
         Poll::Pending
     })
     .await;
-    give_way().await;
+    yield_to_ready().await;
 }
 
 impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
     fn step(&mut self, home: &Home, ring: &Ring, mut now: Instant) -> (Next, Instant) {
-        let (look, park) = match is_own_executor() {
-            true => (self.looked + LOOK, self.busy + BUSY),
-            false => (self.looked + SHORT_LOOK, self.busy + SHORT_BUSY),
+        let (check, park) = match is_own_executor() {
+            true => (self.polled_at + POLL_INTERVAL, self.busy + BUSY),
+            false => (self.polled_at + SHORT_POLL_INTERVAL, self.busy + SHORT_BUSY),
         };
         ring.defers_writes.set(false);
         if home.is_turn_awaited() {
@@ -139,15 +139,15 @@ impl Driver {
             ring.submit();
         }
         loop {
-            let was_rung = home.bell.take_rung();
+            let was_rung = home.doorbell.take_rung();
             if was_rung {
-                home.bell.wake_posted(&mut self.posted);
+                home.doorbell.wake_posted(&mut self.posted);
             }
             let woke = ring.collect(home, now) || was_rung;
             if woke {
                 self.busy = now;
             }
-            if now >= look {
+            if now >= check {
                 return (Next::Look, now);
             }
             if woke || !ring.ready.is_empty() {
@@ -156,15 +156,15 @@ impl Driver {
             if ring.is_awaited_elsewhere() || now >= park || !ring.can_nap {
                 return (Next::Park, now);
             }
-            let until = look.min(park);
+            let until = check.min(park);
             let until = home.timers().next().map_or(until, |next| next.min(until));
             match home.awake_until(now) {
                 Some(awake) if self.spinning.may_begin(now) => {
                     ring.submit();
-                    let has_events = || ring.has_completions() || home.bell.is_rung();
+                    let has_events = || ring.has_completions() || home.doorbell.is_rung();
                     self.spinning.spin(now, awake.min(until), has_events);
                 }
-                _ => ring.nap(&home.bell, until.saturating_duration_since(now)),
+                _ => ring.nap(&home.doorbell, until.saturating_duration_since(now)),
             }
             let before = std::mem::replace(&mut now, Instant::now());
             home.count(|stats| stats.waited += now - before);

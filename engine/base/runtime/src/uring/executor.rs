@@ -38,7 +38,7 @@ fn builder(core: Option<usize>) -> LocalExecutorBuilder {
 }
 
 /// Converts glommio's error to an `io::Error`.
-fn refused(error: &GlommioError<()>) -> io::Error {
+fn to_io_error(error: &GlommioError<()>) -> io::Error {
     io::Error::other(error.to_string())
 }
 
@@ -83,12 +83,12 @@ where
         let _queues = Queues::create();
         main_task(Box::pin(shard())).await
     });
-    started.map_err(|error| refused(&error))
+    started.map_err(|error| to_io_error(&error))
 }
 
 /// Runs `future` on this thread.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
-    let executor = builder(None).make().map_err(|error| refused(&error))?;
+    let executor = builder(None).make().map_err(|error| to_io_error(&error))?;
     let future = Box::pin(future);
     Ok(executor.run(async move {
         let _queues = Queues::create();

@@ -10,8 +10,8 @@
 //! task is ready. It collects completions and wakes their tasks. When none are left it *naps*: one
 //! system call submits pending entries and sleeps until a completion or the next timer.
 //!
-//! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `LOOK`. A shard
-//! depends on neither, because the wakers of its tasks ring its bell. An application's own tasks use
+//! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `POLL_INTERVAL`. A shard
+//! depends on neither, because the wakers of its tasks ring its doorbell. An application's own tasks use
 //! [`crate::across`] for messages from other threads, and [`elsewhere`] for glommio's files and
 //! channels. After a period without events the driver *parks*: it lets glommio sleep and watch the
 //! ring for completions. An idle executor therefore sleeps without a timer.
@@ -20,9 +20,9 @@
 //! Its queue has the smallest possible share and naps count as its run time, so an application's
 //! queues normally run first too.
 
-mod backstop;
 mod driver;
 mod executor;
+mod fallback_timers;
 mod task;
 mod task_waker;
 mod wake_ups;
@@ -41,17 +41,17 @@ use futures_lite::future::or;
 use glommio::net::TcpStream;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::home::{Backend, Home, current};
 use crate::operation::{Operations, Request};
-use backstop::Backstop;
+use fallback_timers::FallbackTimers;
 use task_waker::ReadyTasks;
 use wake_ups::WakeUps;
 
 pub(crate) use driver::start as start_driver;
 pub(crate) use executor::{is_own_executor, run, start};
 pub(crate) use task::{Task, spawn};
-pub use wake_ups::wake_together;
+pub use wake_ups::wake_batch;
 
 /// An executor's preemption timer and the latency of its task queues. It is long enough that the
 /// timer never fires, even if the thread is descheduled.
@@ -61,7 +61,7 @@ pub use wake_ups::wake_together;
 /// thread lost its core, glommio mistakes "nothing ran" for "nothing can run". It collects the
 /// completion, which wakes no task, and sleeps with tasks in its queues until some other event
 /// wakes the thread. With a 1 ms timer, a loaded machine shows this within seconds as an unhandled
-/// datagram, message or stop signal. The `backstop` covers the rare case in which cancelling the
+/// datagram, message or stop signal. The `fallback_timers` covers the rare case in which cancelling the
 /// timer has the same effect.
 pub const PREEMPTION_TIMER: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -83,13 +83,13 @@ const SMALL_WRITE: u32 = 32 << 10;
 /// The user data of entries whose completion is ignored.
 const IGNORED: u64 = u64::MAX;
 
-/// The user data of the poll on the bell.
-const BELL: u64 = IGNORED - 1;
+/// The user data of the poll on the doorbell.
+const DOORBELL: u64 = IGNORED - 1;
 
 /// The user data of the parked driver's timeout.
 const DEADLINE: u64 = IGNORED - 2;
 
-/// The user data of a write to another shard's bell. Lower values are keys of operations.
+/// The user data of a write to another shard's doorbell. Lower values are keys of operations.
 const WAKE_UP: u64 = IGNORED - 3;
 
 /// The shard's own ring.
@@ -106,35 +106,35 @@ pub(crate) struct Ring {
     parked: RefCell<Option<Waker>>,
     /// The parked driver's timeout. The kernel reads it from this field.
     deadline: Cell<types::Timespec>,
-    backstop: Backstop,
+    fallback_timers: FallbackTimers,
     wake_ups: WakeUps,
     /// Whether small writes wait for the end of the round: the device already has work from this
     /// round, or the round follows a nap and is probably short.
     defers_writes: Cell<bool>,
-    /// Whether one poll can report every ring of the bell, which requires Linux 5.13.
+    /// Whether one poll can report every ring of the doorbell, which requires Linux 5.13.
     has_multishot: Cell<bool>,
     /// Whether a wait can have a timeout, which requires Linux 5.11. Otherwise the driver parks.
     can_nap: bool,
 }
 
 impl Ring {
-    pub(crate) fn new(bell: &Arc<Bell>) -> io::Result<Self> {
+    pub(crate) fn new(doorbell: &Arc<Doorbell>) -> io::Result<Self> {
         let uring = set_up()?;
         let ring = Self {
             can_nap: uring.params().is_feature_ext_arg(),
             executor: glommio::executor().id(),
-            ready: ReadyTasks::new(bell),
+            ready: ReadyTasks::new(doorbell),
             uring: RefCell::new(Some(uring)),
             done: RefCell::default(),
             elsewhere: Cell::default(),
             parked: RefCell::default(),
             deadline: Cell::default(),
-            backstop: Backstop::default(),
+            fallback_timers: FallbackTimers::default(),
             wake_ups: WakeUps::default(),
             defers_writes: Cell::new(false),
             has_multishot: Cell::new(true),
         };
-        ring.await_bell(bell);
+        ring.await_doorbell(doorbell);
         Ok(ring)
     }
 
@@ -157,8 +157,8 @@ impl Ring {
         }
     }
 
-    pub(crate) fn signal(&self, bell: Arc<Bell>) {
-        self.wake_ups.signal(bell);
+    pub(crate) fn signal(&self, doorbell: Arc<Doorbell>) {
+        self.wake_ups.signal(doorbell);
     }
 
     pub(crate) fn cancel(&self, key: usize) {
@@ -207,21 +207,21 @@ impl Ring {
             if uring.submission().taskrun() {
                 submit(uring);
             }
-            // The bell's poll needs attention only when it ends.
+            // The doorbell's poll needs attention only when it ends.
             let completions = uring
                 .completion()
                 .filter(|done| !cqueue::more(done.flags()));
             done.extend(completions.map(|done| (done.user_data(), done.result())));
         }
-        let mut bell_poll_ended = false;
+        let mut doorbell_poll_ended = false;
         let operations = done.drain(..).filter_map(|(mark, result)| match mark {
             IGNORED | DEADLINE => None,
             WAKE_UP => {
                 self.wake_ups.complete(result);
                 None
             }
-            BELL => {
-                bell_poll_ended = true;
+            DOORBELL => {
+                doorbell_poll_ended = true;
                 if result == -libc::EINVAL {
                     self.has_multishot.set(false);
                 }
@@ -231,17 +231,17 @@ impl Ring {
         });
         let woke = home.wake(now, true, operations);
         self.done.replace(done);
-        if bell_poll_ended {
-            home.bell.silence();
-            self.await_bell(&home.bell);
+        if doorbell_poll_ended {
+            home.doorbell.silence();
+            self.await_doorbell(&home.doorbell);
         }
         woke
     }
 
-    fn await_bell(&self, bell: &Bell) {
-        let poll = opcode::PollAdd::new(types::Fd(bell.descriptor()), libc::POLLIN as u32);
+    fn await_doorbell(&self, doorbell: &Doorbell) {
+        let poll = opcode::PollAdd::new(types::Fd(doorbell.descriptor()), libc::POLLIN as u32);
         let poll = poll.multi(self.has_multishot.get());
-        self.push(&poll.build().user_data(BELL));
+        self.push(&poll.build().user_data(DOORBELL));
     }
 
     /// Returns whether there are completions to collect.
@@ -257,10 +257,10 @@ impl Ring {
         self.elsewhere.get() > 0
     }
 
-    /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the bell
+    /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the doorbell
     /// is rung.
-    fn nap(&self, bell: &Bell, time: Duration) {
-        bell.sleep_unless_rung(|| {
+    fn nap(&self, doorbell: &Doorbell, time: Duration) {
+        doorbell.sleep_unless_rung(|| {
             self.defers_writes.set(true);
             if let Some(uring) = &mut *self.uring.borrow_mut() {
                 let time = types::Timespec::from(time);
@@ -291,9 +291,9 @@ impl Ring {
             self.push(&timeout.build().user_data(DEADLINE));
             self.submit();
         }
-        self.backstop.clear();
+        self.fallback_timers.clear();
         or(unparked, self.completion_ready()).await;
-        self.backstop.set(Instant::now());
+        self.fallback_timers.set(Instant::now());
         self.parked.borrow_mut().take();
         if next.is_some() {
             let remove = opcode::TimeoutRemove::new(DEADLINE);
@@ -316,11 +316,11 @@ impl Ring {
             Ok(watched) => {
                 // SAFETY: the descriptor was just created and has no other owner.
                 let mut watched = unsafe { TcpStream::from_raw_fd(watched.into_raw_fd()) };
-                let _ = backstop::set_by(watched.read(&mut [0])).await;
+                let _ = fallback_timers::set_by(watched.read(&mut [0])).await;
             }
             // No descriptor is available, so fall back to periodic polling.
             Err(_) => {
-                glommio::timer::sleep(driver::SHORT_LOOK).await;
+                glommio::timer::sleep(driver::SHORT_POLL_INTERVAL).await;
             }
         }
     }
@@ -430,9 +430,9 @@ fn set_up() -> io::Result<IoUring> {
 fn have_workers(uring: &IoUring, workers: u32) {
     let submitter = uring.submitter();
     // Zeros leave the limits unchanged and return their current values.
-    let mut most = [0, 0];
-    let result = submitter.register_iowq_max_workers(&mut most);
-    if result.is_ok() && most[0] < workers {
+    let mut max = [0, 0];
+    let result = submitter.register_iowq_max_workers(&mut max);
+    if result.is_ok() && max[0] < workers {
         let _ = submitter.register_iowq_max_workers(&mut [workers, 0]);
     }
 }

@@ -1,6 +1,6 @@
 //! The waker that a task uses instead of glommio's, so that a nap never delays a ready task.
 //!
-//! **Invariant:** only the task's own thread calls glommio's waker. Other threads post to the bell.
+//! **Invariant:** only the task's own thread calls glommio's waker. Other threads post to the doorbell.
 //! **Invariant:** a task counts as ready from its creation or wake-up until it is polled or
 //! dropped. glommio has scheduled it for that whole time.
 
@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::bell::{Bell, post, this_thread};
+use crate::doorbell::{Doorbell, post, this_thread};
 
 /// The state that the wakers of an executor share.
 #[derive(Debug)]
 pub(crate) struct ReadyTasks {
-    bell: Weak<Bell>,
+    doorbell: Weak<Doorbell>,
     thread: usize,
     /// Accessed only by `thread`.
     count: AtomicUsize,
@@ -39,9 +39,9 @@ struct TaskWaker {
 }
 
 impl ReadyTasks {
-    pub(crate) fn new(bell: &Arc<Bell>) -> Arc<Self> {
+    pub(crate) fn new(doorbell: &Arc<Doorbell>) -> Arc<Self> {
         Arc::new(Self {
-            bell: Arc::downgrade(bell),
+            doorbell: Arc::downgrade(doorbell),
             thread: this_thread(),
             count: AtomicUsize::new(0),
         })
@@ -108,8 +108,8 @@ impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         if this_thread() == self.tasks.thread {
             self.schedule();
-        } else if let Some(bell) = self.tasks.bell.upgrade() {
-            post(bell, Waker::from(self));
+        } else if let Some(doorbell) = self.tasks.doorbell.upgrade() {
+            post(doorbell, Waker::from(self));
         }
     }
 

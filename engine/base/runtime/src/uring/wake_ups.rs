@@ -6,7 +6,7 @@ use std::sync::Arc;
 use io_uring::{opcode, types};
 
 use super::{Ring, WAKE_UP};
-use crate::bell::Bell;
+use crate::doorbell::Doorbell;
 use crate::home::{Backend, existing};
 
 static INCREMENT: [u8; 8] = 1u64.to_ne_bytes();
@@ -15,15 +15,15 @@ static INCREMENT: [u8; 8] = 1u64.to_ne_bytes();
 #[derive(Default)]
 pub(super) struct WakeUps {
     is_collecting: Cell<bool>,
-    collected: RefCell<Vec<Arc<Bell>>>,
+    collected: RefCell<Vec<Arc<Doorbell>>>,
     /// Keeps the descriptors open until all writes have completed.
-    submitted: RefCell<Vec<Arc<Bell>>>,
+    submitted: RefCell<Vec<Arc<Doorbell>>>,
     in_flight: Cell<usize>,
 }
 
 /// Runs `wake`. On io_uring, the sleeping shards whose tasks it wakes through [`crate::across`] are
 /// woken when it returns, with one system call. `wake` must not wait for them.
-pub fn wake_together(wake: impl FnOnce()) {
+pub fn wake_batch(wake: impl FnOnce()) {
     let home = existing();
     match home.as_ref().map(|home| &home.backend) {
         Some(Backend::Uring(ring)) => {
@@ -37,10 +37,10 @@ pub fn wake_together(wake: impl FnOnce()) {
 }
 
 impl WakeUps {
-    pub(super) fn signal(&self, bell: Arc<Bell>) {
+    pub(super) fn signal(&self, doorbell: Arc<Doorbell>) {
         match self.is_collecting.get() {
-            true => self.collected.borrow_mut().push(bell),
-            false => bell.signal(),
+            true => self.collected.borrow_mut().push(doorbell),
+            false => doorbell.signal(),
         }
     }
 
@@ -49,7 +49,7 @@ impl WakeUps {
     pub(super) fn complete(&self, result: i32) {
         let mut submitted = self.submitted.borrow_mut();
         if result < 0 {
-            submitted.iter().for_each(|bell| bell.signal());
+            submitted.iter().for_each(|doorbell| doorbell.signal());
         }
         self.in_flight.set(self.in_flight.get() - 1);
         if self.in_flight.get() == 0 {
@@ -60,10 +60,10 @@ impl WakeUps {
     fn submit(&self, ring: &Ring) {
         let mut collected = self.collected.borrow_mut();
         if collected.len() < 2 {
-            return collected.drain(..).for_each(|bell| bell.signal());
+            return collected.drain(..).for_each(|doorbell| doorbell.signal());
         }
-        for bell in &*collected {
-            let write = opcode::Write::new(types::Fd(bell.descriptor()), INCREMENT.as_ptr(), 8);
+        for doorbell in &*collected {
+            let write = opcode::Write::new(types::Fd(doorbell.descriptor()), INCREMENT.as_ptr(), 8);
             ring.push(&write.build().user_data(WAKE_UP));
         }
         self.in_flight.set(self.in_flight.get() + collected.len());

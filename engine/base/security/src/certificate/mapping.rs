@@ -147,9 +147,9 @@ impl Rule {
             Some(b'U') => (Case::Upper, &rest[1..]),
             _ => (Case::Kept, rest),
         };
-        let compiled = Pattern::new(pattern).map_err(|why| MappingError::Pattern {
+        let compiled = Pattern::new(pattern).map_err(|reason| MappingError::Pattern {
             pattern: pattern.to_owned(),
-            why,
+            why: reason,
         })?;
         let rule = Self::Replace {
             pattern: compiled,
@@ -310,8 +310,11 @@ mod tests {
             "RULE:a/b/X",
             "RULE:a/b/LU",
         ] {
-            let refused = PrincipalMapping::parse(malformed).unwrap_err();
-            assert!(matches!(refused, MappingError::Malformed(_)), "{malformed}");
+            let rejected = PrincipalMapping::parse(malformed).unwrap_err();
+            assert!(
+                matches!(rejected, MappingError::Malformed(_)),
+                "{malformed}"
+            );
         }
         for pattern in [
             "RULE:(/a/",
@@ -322,8 +325,11 @@ mod tests {
             "RULE:(?<=a)/a/",
             "RULE:(a{1000}){1000}/a/",
         ] {
-            let refused = PrincipalMapping::parse(pattern).unwrap_err();
-            assert!(matches!(refused, MappingError::Pattern { .. }), "{pattern}");
+            let rejected = PrincipalMapping::parse(pattern).unwrap_err();
+            assert!(
+                matches!(rejected, MappingError::Pattern { .. }),
+                "{pattern}"
+            );
         }
         let many = vec!["DEFAULT"; MAX_RULES + 1].join(",");
         assert_eq!(

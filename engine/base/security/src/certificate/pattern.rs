@@ -1,7 +1,7 @@
 //! Java's regular expressions, matched in linear time.
 //!
 //! A look-ahead that only literal text precedes has a fixed position, so it is checked as a separate
-//! expression. Other look-around and backreferences need backtracking, and are refused.
+//! expression. Other look-around and backreferences need backtracking, and are rejected.
 
 use regex::{Captures, Regex, RegexBuilder};
 

@@ -105,7 +105,7 @@ impl<'a> Certificate<'a> {
     /// Returns whether the certificate may sign others. Before version 3 there is no CA flag, so
     /// only a root qualifies.
     #[must_use]
-    pub fn is_authority(&self) -> bool {
+    pub fn is_ca(&self) -> bool {
         if !self.0.is_version_3 {
             return self.0.issuer == self.0.subject;
         }

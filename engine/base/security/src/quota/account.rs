@@ -30,7 +30,7 @@ pub struct Grant {
 pub struct Account {
     amount: f64,
     /// The burst capacity, in milliseconds of the quota.
-    savings_ms: u64,
+    burst_ms: u64,
     balance: f64,
     at_ms: u64,
 }
@@ -56,11 +56,11 @@ impl Account {
     /// Creates a full account that earns `amount` per second.
     #[must_use]
     pub fn new(now_ms: u64, quota: Quota, amount: f64) -> Self {
-        let savings_ms = quota.savings_ms();
+        let burst_ms = quota.burst_ms();
         Self {
             amount,
-            savings_ms,
-            balance: amount * seconds(savings_ms),
+            burst_ms,
+            balance: amount * seconds(burst_ms),
             at_ms: now_ms,
         }
     }
@@ -119,7 +119,7 @@ impl Account {
     }
 
     fn savings(&self) -> f64 {
-        self.amount * seconds(self.savings_ms)
+        self.amount * seconds(self.burst_ms)
     }
 
     fn earn(&mut self, now_ms: u64) {
@@ -244,16 +244,16 @@ mod tests {
     #[test]
     fn the_mutation_quota_paces_topic_creation() {
         let mut account = Account::new(0, Quota::ControllerMutations, 1.0);
-        let (mut now, mut refused) = (0, 0);
+        let (mut now, mut rejected) = (0, 0);
         for _ in 0..50 {
             while let wait @ 1.. = account.owed_ms(now) {
                 now += wait;
-                refused += 1;
+                rejected += 1;
             }
             account.spend(now, 1.0);
         }
         // The account started with 11, and one more topic may overdraw it.
-        assert_eq!((now, refused), (38_000, 38));
+        assert_eq!((now, rejected), (38_000, 38));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use millrace_kafka::{AlterQuotaEntry, QuotaEntity as EntityPart};
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{EntityName, QuotaAmount, QuotaChange, QuotaEntity};
 
 use super::Quota;
@@ -23,30 +23,30 @@ pub(super) const IP: &str = "ip";
 /// # Errors
 /// `INVALID_REQUEST` for an empty entity, an unknown or repeated type, an empty name, an invalid
 /// address, or an address combined with other types.
-pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
+pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Rejection> {
     let (mut user, mut client, mut ip) = (None, None, None);
     for EntityPart {
         entity_type,
         entity_name,
     } in parts
     {
-        let place = match entity_type.as_str() {
+        let index = match entity_type.as_str() {
             USER => &mut user,
             CLIENT => &mut client,
             IP => &mut ip,
             other => {
-                return refuse(format!(
+                return reject(format!(
                     "`{other}` is not a quota entity type: use user, client-id or ip"
                 ));
             }
         };
         let name = match entity_name.as_deref() {
             None => EntityName::Default,
-            Some("") => return refuse(format!("the {entity_type} name must not be empty")),
+            Some("") => return reject(format!("the {entity_type} name must not be empty")),
             Some(name) => EntityName::Named(name.to_owned()),
         };
-        if place.replace(name).is_some() {
-            return refuse(format!("{entity_type} is given twice"));
+        if index.replace(name).is_some() {
+            return reject(format!("{entity_type} is given twice"));
         }
     }
     match (user, client, ip) {
@@ -60,12 +60,12 @@ pub fn quota_entity(parts: &[EntityPart]) -> Result<QuotaEntity, Refusal> {
                 let text = address.to_canonical().to_string();
                 Ok(QuotaEntity::Ip(EntityName::Named(text)))
             }
-            Err(_) => refuse(format!(
+            Err(_) => reject(format!(
                 "`{text}` is not an IP address; host names are not resolved"
             )),
         },
-        (None, None, None) => refuse("a quota needs a user, client-id or ip".to_owned()),
-        _ => refuse("ip cannot be combined with user or client-id".to_owned()),
+        (None, None, None) => reject("a quota needs a user, client-id or ip".to_owned()),
+        _ => reject("ip cannot be combined with user or client-id".to_owned()),
     }
 }
 
@@ -97,7 +97,9 @@ pub fn entity_to_wire(entity: &QuotaEntity) -> Vec<EntityPart> {
 /// # Errors
 /// `INVALID_REQUEST` for an invalid entity (see [`quota_entity`]), a key that is repeated or does
 /// not apply to the entity, or an invalid value.
-pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<QuotaChange>), Refusal> {
+pub fn altered_quotas(
+    entry: &AlterQuotaEntry,
+) -> Result<(QuotaEntity, Vec<QuotaChange>), Rejection> {
     let entity = quota_entity(&entry.entity)?;
     let mut seen = BTreeSet::new();
     let mut changes = Vec::new();
@@ -105,10 +107,10 @@ pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<Quota
         let key = change.key.as_str();
         let quota = Quota::from_name(key).filter(|quota| quota.is_for(&entity));
         let Some(quota) = quota else {
-            return refuse(format!("`{key}` is not a quota of this entity type"));
+            return reject(format!("`{key}` is not a quota of this entity type"));
         };
         if !seen.insert(key) {
-            return refuse(format!("`{key}` is given twice"));
+            return reject(format!("`{key}` is given twice"));
         }
         let amount = match change.remove {
             true => None,
@@ -122,10 +124,10 @@ pub fn altered_quotas(entry: &AlterQuotaEntry) -> Result<(QuotaEntity, Vec<Quota
     Ok((entity, changes))
 }
 
-fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Refusal> {
+fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Rejection> {
     let name = quota.name();
     if quota.is_whole() && (value - value.round()).abs() > WHOLE {
-        return refuse(format!("{name}={value}: must be a whole number"));
+        return reject(format!("{name}={value}: must be a whole number"));
     }
     let value = if quota.is_whole() {
         value.round()
@@ -134,12 +136,12 @@ fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Refusal> {
     };
     match QuotaAmount::new(value) {
         Some(amount) => Ok(amount),
-        None => refuse(format!("{name}={value}: must be above zero")),
+        None => reject(format!("{name}={value}: must be above zero")),
     }
 }
 
-fn refuse<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+fn reject<T>(message: String) -> Result<T, Rejection> {
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 #[cfg(test)]
@@ -159,7 +161,7 @@ mod tests {
     #[test]
     fn a_quota_needs_an_entity() {
         let named = |name: &str| EntityName::Named(name.to_owned());
-        let of = |parts: &[_]| quota_entity(&entity(parts)).map_err(|refusal| refusal.code);
+        let of = |parts: &[_]| quota_entity(&entity(parts)).map_err(|rejection| rejection.code);
         let both = of(&[("client-id", None), ("user", Some("alice"))]);
         let expected = QuotaEntity::UserClient {
             user: named("alice"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_kafka::DescribeClientQuotasRequest;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{EntityName, QuotaEntity};
 
 use super::entity::{CLIENT, IP, USER, parts};
@@ -29,7 +29,7 @@ impl QuotaFilter {
     /// # Errors
     /// `INVALID_REQUEST` for an unknown or repeated type, an address combined with other types, or
     /// a name that does not fit the match type.
-    pub fn of(request: &DescribeClientQuotasRequest) -> Result<Self, Refusal> {
+    pub fn of(request: &DescribeClientQuotasRequest) -> Result<Self, Rejection> {
         let mut wanted = BTreeMap::new();
         for component in &request.components {
             let type_name = component.entity_type.as_str();
@@ -37,7 +37,7 @@ impl QuotaFilter {
                 .into_iter()
                 .find(|known| *known == type_name);
             let Some(entity_type) = known else {
-                return refuse(format!(
+                return reject(format!(
                     "`{type_name}` is not a quota entity type: use user, client-id or ip"
                 ));
             };
@@ -46,17 +46,17 @@ impl QuotaFilter {
                 (DEFAULT, None) => Some(EntityName::Default),
                 (ANY, None) => None,
                 _ => {
-                    return refuse(format!(
+                    return reject(format!(
                         "the match type for {type_name} is invalid or conflicts with the name"
                     ));
                 }
             };
             if wanted.insert(entity_type, name).is_some() {
-                return refuse(format!("{type_name} is given twice"));
+                return reject(format!("{type_name} is given twice"));
             }
         }
         match wanted.contains_key(IP) && wanted.len() > 1 {
-            true => refuse("ip cannot be combined with user or client-id".to_owned()),
+            true => reject("ip cannot be combined with user or client-id".to_owned()),
             false => Ok(Self {
                 wanted,
                 is_strict: request.strict,
@@ -77,8 +77,8 @@ impl QuotaFilter {
     }
 }
 
-fn refuse<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+fn reject<T>(message: String) -> Result<T, Rejection> {
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 #[cfg(test)]

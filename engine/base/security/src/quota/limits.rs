@@ -76,7 +76,7 @@ impl Quota {
 
     /// Returns the burst capacity, in milliseconds of the quota. One second absorbs the bursts of
     /// batching clients. Topic changes come from scripts and get as much as Kafka's windows hold.
-    pub(super) const fn savings_ms(self) -> u64 {
+    pub(super) const fn burst_ms(self) -> u64 {
         match self {
             Self::ControllerMutations => 11_000,
             _ => 1_000,

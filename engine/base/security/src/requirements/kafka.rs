@@ -3,9 +3,9 @@
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
 
-use super::RefusedBy::{LeftOut, Part};
-use super::refusals::*;
-use super::rights::*;
+use super::RejectedBy::{LeftOut, Part};
+use super::permissions::*;
+use super::rejections::*;
 use super::{Need, Requirement, When, always, when};
 
 const DESCRIBES_TOPICS: &[Need] = &[
@@ -23,7 +23,7 @@ const ALTERS_CONFIGS: &[Need] = &[
 
 /// Returns the permissions that a request of this API requires.
 #[must_use]
-pub const fn needs_of(api: ApiKey) -> Requirement {
+pub const fn required_permissions(api: ApiKey) -> Requirement {
     let needs: &'static [Need] = match api {
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
@@ -182,7 +182,7 @@ pub const fn needs_of(api: ApiKey) -> Requirement {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{On, RefusedBy, Right};
+    use super::super::{On, RejectedBy, RequiredPermission};
     use super::*;
     use crate::rules::operations_of;
 
@@ -190,13 +190,13 @@ mod tests {
     #[test]
     fn acls_can_grant_the_permissions_of_every_api() {
         for api in ApiKey::ALL {
-            let Requirement::Needs(needs) = needs_of(*api) else {
+            let Requirement::Needs(needs) = required_permissions(*api) else {
                 continue;
             };
             assert!(!needs.is_empty(), "{api:?}");
             for need in needs {
                 assert!(!need.any_of.is_empty(), "{api:?}");
-                for Right { operation, on } in need.any_of {
+                for RequiredPermission { operation, on } in need.any_of {
                     let (On::Named(kind) | On::Any(kind)) = *on;
                     let is_known = operations_of(kind).contains(operation);
                     // Kafka documents this permission, although its tools do not list it.
@@ -210,7 +210,7 @@ mod tests {
     fn logins_and_client_telemetry_need_no_permission() {
         let free = ApiKey::ALL
             .iter()
-            .filter(|api| needs_of(**api) == Requirement::Nothing);
+            .filter(|api| required_permissions(**api) == Requirement::Nothing);
         let free: Vec<_> = free.map(|api| api.key()).collect();
         assert_eq!(free, [17, 18, 36, 39, 40, 71, 72]);
     }
@@ -218,12 +218,12 @@ mod tests {
     #[test]
     fn denials_have_the_error_code_of_their_resource() {
         for api in ApiKey::ALL {
-            let Requirement::Needs(needs) = needs_of(*api) else {
+            let Requirement::Needs(needs) = required_permissions(*api) else {
                 continue;
             };
             for need in needs {
-                let (RefusedBy::Each(code) | RefusedBy::Whole(code) | RefusedBy::Part(code)) =
-                    need.refusal
+                let (RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code)) =
+                    need.rejection
                 else {
                     continue;
                 };

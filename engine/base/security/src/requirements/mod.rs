@@ -22,8 +22,8 @@ mod native;
 use millrace_model::ErrorCode;
 use millrace_replication::cluster::{Operation, ResourceType};
 
-pub use kafka::needs_of;
-pub use native::{NATIVE_APIS, NativeApi, needs_of_native};
+pub use kafka::required_permissions;
+pub use native::{NATIVE_APIS, NativeApi, required_native_permissions};
 
 /// The authorization that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,14 +42,14 @@ pub struct Need {
     /// The requests, or parts of a request, that it applies to.
     pub when: When,
     /// The permissions, any one of which is sufficient.
-    pub any_of: &'static [Right],
+    pub any_of: &'static [RequiredPermission],
     /// How a denial is reported.
-    pub refusal: RefusedBy,
+    pub rejection: RejectedBy,
 }
 
 /// An operation on a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Right {
+pub struct RequiredPermission {
     /// The operation.
     pub operation: Operation,
     /// The resource.
@@ -100,7 +100,7 @@ pub enum When {
 
 /// How a denial is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusedBy {
+pub enum RejectedBy {
     /// Each denied item gets this code, and the others are served.
     Each(ErrorCode),
     /// The response gets this code, or every item does if there is no top-level code.
@@ -112,78 +112,83 @@ pub enum RefusedBy {
 }
 
 /// Returns the permission for an operation on the resource that the request names.
-const fn right(operation: Operation, kind: ResourceType) -> Right {
+const fn permission(operation: Operation, kind: ResourceType) -> RequiredPermission {
     let on = On::Named(kind);
-    Right { operation, on }
+    RequiredPermission { operation, on }
 }
 
 /// Returns a need that applies to all requests.
-const fn always(any_of: &'static [Right], refusal: RefusedBy) -> Need {
-    when(When::Always, any_of, refusal)
+const fn always(any_of: &'static [RequiredPermission], rejection: RejectedBy) -> Need {
+    when(When::Always, any_of, rejection)
 }
 
-const fn when(when: When, any_of: &'static [Right], refusal: RefusedBy) -> Need {
+const fn when(when: When, any_of: &'static [RequiredPermission], rejection: RejectedBy) -> Need {
     Need {
         when,
         any_of,
-        refusal,
+        rejection,
     }
 }
 
 /// The permissions used in the tables.
-mod rights {
+mod permissions {
     use millrace_replication::cluster::Operation as O;
     use millrace_replication::cluster::ResourceType::{
         Cluster, DelegationToken, Group, Topic, TransactionalId, User,
     };
 
-    use super::{On, Right, right};
+    use super::{On, RequiredPermission, permission};
 
-    pub(super) const READ_TOPIC: Right = right(O::Read, Topic);
-    pub(super) const WRITE_TOPIC: Right = right(O::Write, Topic);
-    pub(super) const CREATE_TOPIC: Right = right(O::Create, Topic);
-    pub(super) const DELETE_TOPIC: Right = right(O::Delete, Topic);
-    pub(super) const ALTER_TOPIC: Right = right(O::Alter, Topic);
-    pub(super) const DESCRIBE_TOPIC: Right = right(O::Describe, Topic);
-    pub(super) const DESCRIBE_TOPIC_CONFIGS: Right = right(O::DescribeConfigs, Topic);
-    pub(super) const ALTER_TOPIC_CONFIGS: Right = right(O::AlterConfigs, Topic);
-    pub(super) const WRITE_ANY_TOPIC: Right = Right {
+    pub(super) const READ_TOPIC: RequiredPermission = permission(O::Read, Topic);
+    pub(super) const WRITE_TOPIC: RequiredPermission = permission(O::Write, Topic);
+    pub(super) const CREATE_TOPIC: RequiredPermission = permission(O::Create, Topic);
+    pub(super) const DELETE_TOPIC: RequiredPermission = permission(O::Delete, Topic);
+    pub(super) const ALTER_TOPIC: RequiredPermission = permission(O::Alter, Topic);
+    pub(super) const DESCRIBE_TOPIC: RequiredPermission = permission(O::Describe, Topic);
+    pub(super) const DESCRIBE_TOPIC_CONFIGS: RequiredPermission =
+        permission(O::DescribeConfigs, Topic);
+    pub(super) const ALTER_TOPIC_CONFIGS: RequiredPermission = permission(O::AlterConfigs, Topic);
+    pub(super) const WRITE_ANY_TOPIC: RequiredPermission = RequiredPermission {
         operation: O::Write,
         on: On::Any(Topic),
     };
-    pub(super) const READ_GROUP: Right = right(O::Read, Group);
-    pub(super) const DELETE_GROUP: Right = right(O::Delete, Group);
-    pub(super) const DESCRIBE_GROUP: Right = right(O::Describe, Group);
-    pub(super) const DESCRIBE_GROUP_CONFIGS: Right = right(O::DescribeConfigs, Group);
-    pub(super) const ALTER_GROUP_CONFIGS: Right = right(O::AlterConfigs, Group);
-    pub(super) const WRITE_TRANSACTION: Right = right(O::Write, TransactionalId);
-    pub(super) const DESCRIBE_TRANSACTION: Right = right(O::Describe, TransactionalId);
-    pub(super) const DESCRIBE_TOKEN: Right = right(O::Describe, DelegationToken);
-    pub(super) const CREATE_TOKENS: Right = right(O::CreateTokens, User);
-    pub(super) const DESCRIBE_TOKENS: Right = right(O::DescribeTokens, User);
-    pub(super) const CREATE_CLUSTER: Right = right(O::Create, Cluster);
-    pub(super) const DELETE_CLUSTER: Right = right(O::Delete, Cluster);
-    pub(super) const ALTER_CLUSTER: Right = right(O::Alter, Cluster);
-    pub(super) const DESCRIBE_CLUSTER: Right = right(O::Describe, Cluster);
-    pub(super) const CLUSTER_ACTION: Right = right(O::ClusterAction, Cluster);
-    pub(super) const DESCRIBE_CLUSTER_CONFIGS: Right = right(O::DescribeConfigs, Cluster);
-    pub(super) const ALTER_CLUSTER_CONFIGS: Right = right(O::AlterConfigs, Cluster);
-    pub(super) const IDEMPOTENT_WRITE: Right = right(O::IdempotentWrite, Cluster);
+    pub(super) const READ_GROUP: RequiredPermission = permission(O::Read, Group);
+    pub(super) const DELETE_GROUP: RequiredPermission = permission(O::Delete, Group);
+    pub(super) const DESCRIBE_GROUP: RequiredPermission = permission(O::Describe, Group);
+    pub(super) const DESCRIBE_GROUP_CONFIGS: RequiredPermission =
+        permission(O::DescribeConfigs, Group);
+    pub(super) const ALTER_GROUP_CONFIGS: RequiredPermission = permission(O::AlterConfigs, Group);
+    pub(super) const WRITE_TRANSACTION: RequiredPermission = permission(O::Write, TransactionalId);
+    pub(super) const DESCRIBE_TRANSACTION: RequiredPermission =
+        permission(O::Describe, TransactionalId);
+    pub(super) const DESCRIBE_TOKEN: RequiredPermission = permission(O::Describe, DelegationToken);
+    pub(super) const CREATE_TOKENS: RequiredPermission = permission(O::CreateTokens, User);
+    pub(super) const DESCRIBE_TOKENS: RequiredPermission = permission(O::DescribeTokens, User);
+    pub(super) const CREATE_CLUSTER: RequiredPermission = permission(O::Create, Cluster);
+    pub(super) const DELETE_CLUSTER: RequiredPermission = permission(O::Delete, Cluster);
+    pub(super) const ALTER_CLUSTER: RequiredPermission = permission(O::Alter, Cluster);
+    pub(super) const DESCRIBE_CLUSTER: RequiredPermission = permission(O::Describe, Cluster);
+    pub(super) const CLUSTER_ACTION: RequiredPermission = permission(O::ClusterAction, Cluster);
+    pub(super) const DESCRIBE_CLUSTER_CONFIGS: RequiredPermission =
+        permission(O::DescribeConfigs, Cluster);
+    pub(super) const ALTER_CLUSTER_CONFIGS: RequiredPermission =
+        permission(O::AlterConfigs, Cluster);
+    pub(super) const IDEMPOTENT_WRITE: RequiredPermission = permission(O::IdempotentWrite, Cluster);
 }
 
 /// The kinds of denial used in the tables, by resource type.
-mod refusals {
+mod rejections {
     use millrace_model::ErrorCode as Code;
 
-    use super::RefusedBy::{self, Each, Whole};
+    use super::RejectedBy::{self, Each, Whole};
 
-    pub(super) const EACH_TOPIC: RefusedBy = Each(Code::TopicAuthorizationFailed);
-    pub(super) const EACH_GROUP: RefusedBy = Each(Code::GroupAuthorizationFailed);
-    pub(super) const EACH_TRANSACTION: RefusedBy = Each(Code::TransactionalIdAuthorizationFailed);
-    pub(super) const EACH_CLUSTER: RefusedBy = Each(Code::ClusterAuthorizationFailed);
-    pub(super) const BY_TOPIC: RefusedBy = Whole(Code::TopicAuthorizationFailed);
-    pub(super) const BY_GROUP: RefusedBy = Whole(Code::GroupAuthorizationFailed);
-    pub(super) const BY_TRANSACTION: RefusedBy = Whole(Code::TransactionalIdAuthorizationFailed);
-    pub(super) const BY_TOKEN: RefusedBy = Whole(Code::DelegationTokenAuthorizationFailed);
-    pub(super) const BY_CLUSTER: RefusedBy = Whole(Code::ClusterAuthorizationFailed);
+    pub(super) const EACH_TOPIC: RejectedBy = Each(Code::TopicAuthorizationFailed);
+    pub(super) const EACH_GROUP: RejectedBy = Each(Code::GroupAuthorizationFailed);
+    pub(super) const EACH_TRANSACTION: RejectedBy = Each(Code::TransactionalIdAuthorizationFailed);
+    pub(super) const EACH_CLUSTER: RejectedBy = Each(Code::ClusterAuthorizationFailed);
+    pub(super) const BY_TOPIC: RejectedBy = Whole(Code::TopicAuthorizationFailed);
+    pub(super) const BY_GROUP: RejectedBy = Whole(Code::GroupAuthorizationFailed);
+    pub(super) const BY_TRANSACTION: RejectedBy = Whole(Code::TransactionalIdAuthorizationFailed);
+    pub(super) const BY_TOKEN: RejectedBy = Whole(Code::DelegationTokenAuthorizationFailed);
+    pub(super) const BY_CLUSTER: RejectedBy = Whole(Code::ClusterAuthorizationFailed);
 }

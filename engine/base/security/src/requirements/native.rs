@@ -5,9 +5,9 @@ use millrace_wire::{
     TransactionRequest,
 };
 
-use super::RefusedBy::LeftOut;
-use super::refusals::*;
-use super::rights::*;
+use super::RejectedBy::LeftOut;
+use super::permissions::*;
+use super::rejections::*;
 use super::{Need, Requirement, When, always, when};
 
 /// The operations of the native protocol, for authorization.
@@ -230,7 +230,7 @@ impl NativeApi {
 
 /// Returns the permissions that a native request requires.
 #[must_use]
-pub const fn needs_of_native(api: NativeApi) -> Requirement {
+pub const fn required_native_permissions(api: NativeApi) -> Requirement {
     let needs: &'static [Need] = match api {
         NativeApi::BetweenBrokers => return Requirement::Broker,
         NativeApi::Login => return Requirement::Nothing,
@@ -345,7 +345,7 @@ mod tests {
     fn inter_broker_requests_are_denied_to_users() {
         let peers = NATIVE_APIS
             .iter()
-            .filter(|api| needs_of_native(**api) == Requirement::Broker);
+            .filter(|api| required_native_permissions(**api) == Requirement::Broker);
         assert!(peers.eq([&NativeApi::BetweenBrokers]));
         assert_eq!(
             NativeApi::of(&Request::Peer(Vec::new())),

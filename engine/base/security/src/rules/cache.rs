@@ -15,7 +15,7 @@ const MAX_TOPICS: usize = 1_000;
 /// A connection's cached topic permissions, valid while the rules are unchanged. It belongs to one
 /// principal and address.
 #[derive(Debug, Default)]
-pub struct Remembered {
+pub struct PermissionCache {
     version: Option<RulesVersion>,
     topics: HashMap<TopicId, CachedOperations>,
 }
@@ -27,7 +27,7 @@ struct CachedOperations {
     allowed: u16,
 }
 
-impl Remembered {
+impl PermissionCache {
     /// Like [`Rules::allows`] for an existing topic, but cached.
     pub fn allows(
         &mut self,

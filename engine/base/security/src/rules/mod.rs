@@ -37,7 +37,7 @@ use millrace_replication::cluster::{Acl, ResourceType};
 
 use crate::Principal;
 
-pub use cache::Remembered;
+pub use cache::PermissionCache;
 pub use explain::{Explanation, Reason, Remedy};
 pub use host::{Host, HostError};
 pub use index::{Policy, Rules, RulesVersion, Verdict};

@@ -2,7 +2,7 @@
 
 use millrace_kafka::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
 };
@@ -20,7 +20,7 @@ const MATCH: i8 = 2;
 /// # Errors
 /// `INVALID_REQUEST` if the resource name, principal or host is invalid, or a code is unknown or
 /// valid only in filters.
-pub fn created_acl(request: &AclCreation) -> Result<Acl, Refusal> {
+pub fn created_acl(request: &AclCreation) -> Result<Acl, Rejection> {
     let acl = Acl {
         resource: known(
             "resource type",
@@ -45,7 +45,7 @@ pub fn created_acl(request: &AclCreation) -> Result<Acl, Refusal> {
     acl.check()?;
     match Host::parse(&acl.host) {
         Ok(_) => Ok(acl),
-        Err(error) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
+        Err(error) => Err(Rejection::new(ErrorCode::InvalidRequest, error.to_string())),
     }
 }
 
@@ -53,7 +53,7 @@ pub fn created_acl(request: &AclCreation) -> Result<Acl, Refusal> {
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Refusal> {
+pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Rejection> {
     filter(
         [
             request.resource_type_filter,
@@ -73,7 +73,7 @@ pub fn described_filter(request: &DescribeAclsRequest) -> Result<AclFilter, Refu
 ///
 /// # Errors
 /// `INVALID_REQUEST` if a numeric code is unknown.
-pub fn deleted_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+pub fn deleted_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Rejection> {
     filter(
         [
             request.resource_type_filter,
@@ -92,7 +92,7 @@ pub fn deleted_filter(request: &DeleteAclsFilter) -> Result<AclFilter, Refusal> 
 pub(crate) fn filter(
     [resource, pattern, operation, permission]: [i8; 4],
     [name, principal, host]: [&Option<String>; 3],
-) -> Result<AclFilter, Refusal> {
+) -> Result<AclFilter, Rejection> {
     let pattern = match pattern {
         ANY => PatternFilter::Any,
         MATCH => PatternFilter::Match,
@@ -109,16 +109,16 @@ pub(crate) fn filter(
     })
 }
 
-fn sought<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, Refusal> {
+fn sought<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, Rejection> {
     match number {
         ANY => Ok(None),
         number => known(what, number, of).map(Some),
     }
 }
 
-fn known<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<T, Refusal> {
+fn known<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<T, Rejection> {
     let unknown = || {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::InvalidRequest,
             format!("{number} is not a valid {what} here"),
         )
@@ -146,10 +146,10 @@ mod tests {
     fn invalid_rules_are_rejected_individually() {
         let acl = created_acl(&creation()).unwrap();
         assert_eq!(acl.operation, Operation::Read);
-        let refused = |change: fn(&mut AclCreation)| {
+        let rejected = |change: fn(&mut AclCreation)| {
             let mut request = creation();
             change(&mut request);
-            created_acl(&request).map_err(|refusal| refusal.code)
+            created_acl(&request).map_err(|rejection| rejection.code)
         };
         let changes: [fn(&mut AclCreation); 10] = [
             |it| it.resource_name.clear(),
@@ -164,7 +164,7 @@ mod tests {
             |it| it.permission_type = ANY,
         ];
         for (at, change) in changes.into_iter().enumerate() {
-            assert_eq!(refused(change), Err(ErrorCode::InvalidRequest), "{at}");
+            assert_eq!(rejected(change), Err(ErrorCode::InvalidRequest), "{at}");
         }
     }
 

@@ -26,7 +26,7 @@ pub struct BoundUser {
     /// The user name.
     pub name: String,
     /// The server's final message, which proves that the broker knows the user's credential.
-    pub answer: Vec<u8>,
+    pub response: Vec<u8>,
 }
 
 impl BoundLogin {
@@ -90,10 +90,10 @@ impl BoundLogin {
         if !message.starts_with(bound.as_bytes()) {
             return Err(LoginFailure::OtherConnection);
         }
-        let answer = self.awaits.finish(message)?;
+        let response = self.awaits.finish(message)?;
         self.awaits.check_still_known(users)?;
         Ok(BoundUser {
-            answer,
+            response,
             name: self.awaits.user().to_owned(),
         })
     }

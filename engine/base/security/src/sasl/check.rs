@@ -80,12 +80,12 @@ impl CheckedPassword {
             }
             Checked::Token(proof) => proof?.verdict(now, by),
             Checked::Jaas(checked) => {
-                let BoundUser { name, answer } = checked?;
+                let BoundUser { name, response } = checked?;
                 if !by.jaas_users.contains(&name) {
                     return Err(LoginFailure::UnknownUser);
                 }
                 Ok(Authenticated {
-                    answer,
+                    response,
                     ..Authenticated::by_password(name, UserSource::Jaas)
                 })
             }
@@ -130,9 +130,9 @@ impl JaasCheck {
             let awaits = self.awaits.with_password(Some(password));
             awaits.finish(&self.message).ok()
         };
-        let answer = self.passwords.iter().find_map(finish);
+        let response = self.passwords.iter().find_map(finish);
         Ok(BoundUser {
-            answer: answer.ok_or(LoginFailure::WrongPassword)?,
+            response: response.ok_or(LoginFailure::WrongPassword)?,
             name: self.awaits.user().to_owned(),
         })
     }

@@ -46,7 +46,7 @@ pub(super) struct TokenCheck {
 #[derive(Debug)]
 pub(super) struct TokenProof {
     pub(super) awaits: AwaitsProof,
-    answer: Vec<u8>,
+    response: Vec<u8>,
     key: DelegationKey,
 }
 
@@ -85,11 +85,11 @@ pub(super) fn finish(
         .get(&awaits.credential().salt)
         .cloned();
     if let Some(awaits) = cached.map(|cached| awaits.with_credential(cached))
-        && let Ok(answer) = awaits.finish(message)
+        && let Ok(response) = awaits.finish(message)
     {
         let proof = TokenProof {
             awaits,
-            answer,
+            response,
             key,
         };
         return proof.verdict(now, by).map(Outcome::Authenticated);
@@ -112,10 +112,10 @@ impl TokenCheck {
             key,
         } = self;
         let awaits = awaits.with_password(Some(&key.password(awaits.user())));
-        let answer = awaits.finish(&message)?;
+        let response = awaits.finish(&message)?;
         Ok(TokenProof {
             awaits,
-            answer,
+            response,
             key,
         })
     }
@@ -141,7 +141,7 @@ impl TokenProof {
         }
         Ok(Authenticated {
             user: token.owner.clone(),
-            answer: self.answer,
+            response: self.response,
             left_ms: Some(token.expiry_ms.abs_diff(now.unix_ms)),
             source: UserSource::Delegation(Box::new(TokenLogin {
                 id: token.id.clone(),

@@ -2,7 +2,7 @@
 
 use super::check::{Check, JaasCheck, PasswordCheck};
 use super::delegated::{self, TokenLogin};
-use super::oauth_bearer::{REFUSAL, SEPARATOR};
+use super::oauth_bearer::{REJECTION, SEPARATOR};
 use super::password::PlainCheck;
 use super::scram::{AwaitsProof, NONCE_LEN};
 use super::{BearerMessage, ClientFirst, Mechanism, PlainMessage, Verifiers};
@@ -68,7 +68,7 @@ pub(super) enum Exchange {
     /// A password is being checked on another thread.
     Password,
     /// The token was rejected, and the client must acknowledge the error.
-    TokenRefused(LoginFailure),
+    TokenRejected(LoginFailure),
 }
 
 /// The result of one message.
@@ -86,7 +86,7 @@ pub(super) enum Outcome {
 #[derive(Debug)]
 pub(super) struct Authenticated {
     pub(super) user: String,
-    pub(super) answer: Vec<u8>,
+    pub(super) response: Vec<u8>,
     /// The credential's remaining lifetime, if it expires.
     pub(super) left_ms: Option<u64>,
     pub(super) source: UserSource,
@@ -119,7 +119,7 @@ impl Authenticated {
     pub(super) fn by_password(user: String, source: UserSource) -> Self {
         Self {
             user,
-            answer: Vec::new(),
+            response: Vec::new(),
             left_ms: None,
             source,
         }
@@ -155,12 +155,12 @@ impl Exchange {
             }
             (Self::Fresh, Mechanism::OauthBearer) => Ok(match token(now, message, by) {
                 Ok(proven) => Outcome::Authenticated(proven),
-                Err(failure) => Outcome::Continue(Self::TokenRefused(failure), REFUSAL.to_vec()),
+                Err(failure) => Outcome::Continue(Self::TokenRejected(failure), REJECTION.to_vec()),
             }),
             (Self::Scram(awaits), _) => proof(&awaits, message, by),
             (Self::Delegation(awaits), _) => delegated::finish(now, *awaits, message, by),
-            (Self::TokenRefused(failure), _) if message == [SEPARATOR] => Err(failure),
-            (Self::TokenRefused(_), _) => Err(LoginFailure::Malformed("one ^A")),
+            (Self::TokenRejected(failure), _) if message == [SEPARATOR] => Err(failure),
+            (Self::TokenRejected(_), _) => Err(LoginFailure::Malformed("one ^A")),
             (Self::Password, _) => Err(LoginFailure::Malformed("waited for the password check")),
         }
     }
@@ -175,7 +175,7 @@ fn plain(message: PlainMessage, by: &Verifiers<'_>) -> Result<Outcome, LoginFail
         return Err(LoginFailure::wrong(by.jaas_users.contains(&message.user)));
     }
     let check = PlainCheck::new(message, by.users, by.decoy);
-    Ok(match check.is_remembered(by.passwords) {
+    Ok(match check.is_cached(by.passwords) {
         true => accepted(check.user().to_owned(), UserSource::Cluster),
         false => Outcome::Check(PasswordCheck(Check::Plain(check))),
     })
@@ -187,10 +187,10 @@ fn proof(
     by: &Verifiers<'_>,
 ) -> Result<Outcome, LoginFailure> {
     match awaits.finish(message) {
-        Ok(answer) => {
+        Ok(response) => {
             awaits.check_still_known(by.users)?;
             Ok(Outcome::Authenticated(Authenticated {
-                answer,
+                response,
                 ..Authenticated::by_password(awaits.user().to_owned(), UserSource::Cluster)
             }))
         }
@@ -210,7 +210,7 @@ fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Authenticated, 
     }
     Ok(Authenticated {
         user: verified.subject,
-        answer: Vec::new(),
+        response: Vec::new(),
         left_ms: Some(verified.left_ms),
         source: UserSource::External,
     })

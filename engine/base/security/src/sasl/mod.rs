@@ -46,7 +46,7 @@ pub use mechanism::{Mechanism, SaslSettings};
 pub use password::GoodPasswords;
 pub use scram::{Decoy, NONCE_LEN};
 pub use session::{
-    Admission, AuthenticateAnswer, HandshakeAnswer, Progress, Session, Verifiers, WhyClosed,
+    Admission, AuthenticateResponse, CloseReason, HandshakeResponse, Progress, Session, Verifiers,
 };
 
 pub(crate) use oauth_bearer::BearerMessage;

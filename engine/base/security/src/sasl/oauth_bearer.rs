@@ -8,7 +8,7 @@ use crate::Secret;
 pub(super) const SEPARATOR: u8 = 1;
 
 /// The error challenge sent for a rejected token, before the login fails.
-pub(super) const REFUSAL: &[u8] = br#"{"status":"invalid_token"}"#;
+pub(super) const REJECTION: &[u8] = br#"{"status":"invalid_token"}"#;
 
 /// `n,[a=authzid],^A auth=Bearer TOKEN ^A [key=value ^A]… ^A`, without the spaces.
 #[derive(Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use crate::Secret;
 use crate::credentials::from_password;
 
 /// Maximum users in the cache, at roughly a hundred bytes each.
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_CACHED: usize = 10_000;
 
 /// The HMAC of a verified password.
 type Mark = [u8; 32];
@@ -64,7 +64,7 @@ impl GoodPasswords {
     }
 
     fn remember(&mut self, check: &PlainCheck) {
-        if self.marks.len() >= MAX_REMEMBERED {
+        if self.marks.len() >= MAX_CACHED {
             self.marks.clear();
         }
         let mark = self.mark(check);
@@ -112,7 +112,7 @@ impl PlainCheck {
     }
 
     /// Returns whether the password is cached and the user's credential is unchanged.
-    pub(super) fn is_remembered(&self, passwords: &GoodPasswords) -> bool {
+    pub(super) fn is_cached(&self, passwords: &GoodPasswords) -> bool {
         passwords.remembers(self) && self.exists
     }
 

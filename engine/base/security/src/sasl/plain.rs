@@ -67,9 +67,9 @@ mod tests {
             "\0a\0p\0",
             "\0a\0p\0q",
         ] {
-            let refused = parse(malformed);
+            let rejected = parse(malformed);
             assert!(
-                matches!(refused, Err(LoginFailure::Malformed(_))),
+                matches!(rejected, Err(LoginFailure::Malformed(_))),
                 "{malformed:?}"
             );
         }

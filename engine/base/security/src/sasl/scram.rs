@@ -217,7 +217,7 @@ mod tests {
         salt: &'static str,
         nonces: &'static str,
         last: &'static str,
-        answer: &'static str,
+        response: &'static str,
     }
 
     /// RFC 7677, section 3.
@@ -227,43 +227,43 @@ mod tests {
         salt: "W22ZaJ0SNY7soEsUEjb6gQ==",
         nonces: "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
         last: "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
-        answer: "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=",
+        response: "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=",
     };
 
     /// The same exchange with SHA-512, computed with Python's `hashlib`.
     const SHA_512: TestVector = TestVector {
         mechanism: ScramMechanism::Sha512,
         last: "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
-        answer: "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
+        response: "v=ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
         ..SHA_256
     };
 
-    fn awaits(stated: &TestVector, exists: bool) -> AwaitsProof {
-        let salt = BASE64_STANDARD.decode(stated.salt).unwrap();
+    fn awaits(declared: &TestVector, exists: bool) -> AwaitsProof {
+        let salt = BASE64_STANDARD.decode(declared.salt).unwrap();
         let rounds = NonZeroU32::new(4_096).unwrap();
         let password = Secret::from("pencil".to_owned());
-        let credential = from_password(stated.mechanism, &password, &salt, rounds);
-        let first = ClientFirst::parse(stated.first.as_bytes()).unwrap();
+        let credential = from_password(declared.mechanism, &password, &salt, rounds);
+        let first = ClientFirst::parse(declared.first.as_bytes()).unwrap();
         AwaitsProof {
-            mechanism: stated.mechanism,
+            mechanism: declared.mechanism,
             user: first.user.clone(),
             credential,
             exists,
             header: first.header.as_bytes().to_vec(),
             first_bare: first.bare.to_owned(),
-            server_first: format!("r={},s={},i=4096", stated.nonces, stated.salt),
-            nonce: stated.nonces.to_owned(),
+            server_first: format!("r={},s={},i=4096", declared.nonces, declared.salt),
+            nonce: declared.nonces.to_owned(),
             client_nonce: first.nonce.to_owned(),
         }
     }
 
     #[test]
     fn the_rfc_7677_example_passes() {
-        for stated in [SHA_256, SHA_512] {
-            let answer = awaits(&stated, true)
-                .finish(stated.last.as_bytes())
+        for declared in [SHA_256, SHA_512] {
+            let response = awaits(&declared, true)
+                .finish(declared.last.as_bytes())
                 .unwrap();
-            assert_eq!(String::from_utf8(answer).unwrap(), stated.answer);
+            assert_eq!(String::from_utf8(response).unwrap(), declared.response);
         }
     }
 
@@ -272,9 +272,9 @@ mod tests {
     #[test]
     fn an_old_librdkafka_logs_in() {
         let last = "c=biws,r=rOprNGfwEbeRWgbNEkqOrOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=";
-        let answer = awaits(&SHA_256, true).finish(last.as_bytes()).unwrap();
-        let wanted = "v=3svB0h5EwFJ/+WVn2GpJ5uBzW8HEv9nm1rcYAhYlm0A=";
-        assert_eq!(String::from_utf8(answer).unwrap(), wanted);
+        let response = awaits(&SHA_256, true).finish(last.as_bytes()).unwrap();
+        let expected = "v=3svB0h5EwFJ/+WVn2GpJ5uBzW8HEv9nm1rcYAhYlm0A=";
+        assert_eq!(String::from_utf8(response).unwrap(), expected);
     }
 
     /// RFC 5802, section 5, computed by the same steps with ring's SHA-1, which nothing else uses.

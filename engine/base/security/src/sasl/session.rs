@@ -89,12 +89,12 @@ pub enum Admission {
         closes: bool,
     },
     /// Close the connection without a response.
-    Close(WhyClosed),
+    Close(CloseReason),
 }
 
 /// The reason for closing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhyClosed {
+pub enum CloseReason {
     /// The client did not log in.
     NoLogin,
     /// The session expired, and the client did not re-authenticate.
@@ -103,7 +103,7 @@ pub enum WhyClosed {
 
 /// The fields of a SaslHandshake response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HandshakeAnswer {
+pub struct HandshakeResponse {
     /// The Kafka error code.
     pub code: ErrorCode,
     /// The offered mechanisms.
@@ -114,7 +114,7 @@ pub struct HandshakeAnswer {
 
 /// The fields of a SaslAuthenticate response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuthenticateAnswer {
+pub struct AuthenticateResponse {
     /// The Kafka error code.
     pub code: ErrorCode,
     /// A user-facing error message.
@@ -132,7 +132,7 @@ pub struct AuthenticateAnswer {
 #[derive(Debug)]
 pub enum Progress {
     /// Send this response.
-    Answer(AuthenticateAnswer),
+    Response(AuthenticateResponse),
     /// Run this check off the shard, then get the response from [`Session::password_checked`]. The
     /// connection must not be read meanwhile.
     Check(PasswordCheck),
@@ -178,7 +178,7 @@ impl Session {
                     *has_versions = api.has_version(version);
                     Admission::Serve
                 }
-                _ => Admission::Close(WhyClosed::NoLogin),
+                _ => Admission::Close(CloseReason::NoLogin),
             },
             State::LoggingIn { .. } => match api {
                 Some(ApiKey::SaslAuthenticate) => Admission::Login,
@@ -189,13 +189,13 @@ impl Session {
             },
             State::Open(login) => match api {
                 Some(ApiKey::SaslHandshake) if login.may_renew(now) => Admission::Login,
-                _ if login.is_over(now) => Admission::Close(WhyClosed::Expired),
+                _ if login.is_over(now) => Admission::Close(CloseReason::Expired),
                 Some(ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
                     Admission::IllegalState { closes: false }
                 }
                 _ => Admission::Serve,
             },
-            State::Failed => Admission::Close(WhyClosed::NoLogin),
+            State::Failed => Admission::Close(CloseReason::NoLogin),
         }
     }
 
@@ -206,14 +206,14 @@ impl Session {
         version: i16,
         mechanism: &str,
         offered: &[Mechanism],
-    ) -> HandshakeAnswer {
+    ) -> HandshakeResponse {
         let mechanisms = offered.iter().map(|mechanism| mechanism.name()).collect();
         let chosen = Mechanism::from_name(mechanism).filter(|chosen| offered.contains(chosen));
         let former = match &self.state {
             State::Authenticating { .. } => None,
             State::Open(login) => Some(login.clone()),
             State::LoggingIn { .. } | State::Failed => {
-                return HandshakeAnswer {
+                return HandshakeResponse {
                     code: ErrorCode::IllegalSaslState,
                     mechanisms,
                     closes: true,
@@ -234,7 +234,7 @@ impl Session {
                 (ErrorCode::None, false)
             }
         };
-        HandshakeAnswer {
+        HandshakeResponse {
             code,
             mechanisms,
             closes,
@@ -292,7 +292,7 @@ impl Session {
         } = state
         else {
             self.state = state;
-            return Progress::Answer(AuthenticateAnswer::illegal());
+            return Progress::Response(AuthenticateResponse::illegal());
         };
         let same = former
             .as_ref()
@@ -303,15 +303,15 @@ impl Session {
         };
         let (exchange, progress) = match result {
             Err(failure) => {
-                return Progress::Answer(AuthenticateAnswer::refusal(mechanism, failure));
+                return Progress::Response(AuthenticateResponse::rejection(mechanism, failure));
             }
             Ok(Outcome::Authenticated(proven)) => {
-                let answer = self.open(now, mechanism, former, proven, by.settings);
-                return Progress::Answer(answer);
+                let response = self.open(now, mechanism, former, proven, by.settings);
+                return Progress::Response(response);
             }
             Ok(Outcome::Continue(exchange, challenge)) => {
-                let answer = AuthenticateAnswer::good(challenge, None);
-                (exchange, Progress::Answer(answer))
+                let response = AuthenticateResponse::good(challenge, None);
+                (exchange, Progress::Response(response))
             }
             Ok(Outcome::Check(check)) => (Exchange::Password, Progress::Check(check)),
         };
@@ -329,7 +329,7 @@ impl Session {
         now: Now,
         password: CheckedPassword,
         by: &mut Verifiers<'_>,
-    ) -> AuthenticateAnswer {
+    ) -> AuthenticateResponse {
         match std::mem::replace(&mut self.state, State::Failed) {
             State::LoggingIn {
                 mechanism,
@@ -337,9 +337,9 @@ impl Session {
                 former,
             } => match password.verdict(now, by) {
                 Ok(proven) => self.open(now, mechanism, former, proven, by.settings),
-                Err(failure) => AuthenticateAnswer::refusal(mechanism, failure),
+                Err(failure) => AuthenticateResponse::rejection(mechanism, failure),
             },
-            _ => AuthenticateAnswer::illegal(),
+            _ => AuthenticateResponse::illegal(),
         }
     }
 
@@ -390,10 +390,10 @@ impl Session {
         former: Option<Login>,
         proven: Authenticated,
         settings: &SaslSettings,
-    ) -> AuthenticateAnswer {
+    ) -> AuthenticateResponse {
         let principal = Principal::user(&proven.user);
         if former.is_some_and(|former| former.principal != principal) {
-            return AuthenticateAnswer::refusal(mechanism, LoginFailure::OtherUser);
+            return AuthenticateResponse::rejection(mechanism, LoginFailure::OtherUser);
         }
         let lifetime_ms = settings.lifetime_ms(proven.left_ms);
         self.state = State::Open(Login {
@@ -403,7 +403,7 @@ impl Session {
             began_ms: now.steady_ms,
             ends_ms: lifetime_ms.map(|lifetime| now.steady_ms.saturating_add(lifetime)),
         });
-        AuthenticateAnswer::good(proven.answer, lifetime_ms)
+        AuthenticateResponse::good(proven.response, lifetime_ms)
     }
 }
 
@@ -424,7 +424,7 @@ impl Login {
     }
 }
 
-impl AuthenticateAnswer {
+impl AuthenticateResponse {
     fn good(auth_bytes: Vec<u8>, lifetime_ms: Option<u64>) -> Self {
         let lifetime_ms = lifetime_ms.map(|lifetime| i64::try_from(lifetime).unwrap_or(i64::MAX));
         Self {
@@ -436,7 +436,7 @@ impl AuthenticateAnswer {
         }
     }
 
-    fn refusal(mechanism: Mechanism, failure: LoginFailure) -> Self {
+    fn rejection(mechanism: Mechanism, failure: LoginFailure) -> Self {
         let message =
             format!("authentication by {mechanism} failed: the credentials are not valid");
         Self {

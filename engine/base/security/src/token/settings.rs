@@ -13,7 +13,7 @@ const SUBJECT: &str = "sasl.oauthbearer.sub.claim.name";
 const SKEW: &str = "sasl.oauthbearer.clock.skew.seconds";
 const REFRESH: &str = "sasl.oauthbearer.jwks.endpoint.refresh.ms";
 const RETRY: &str = "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms";
-const LONGEST_RETRY: &str = "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms";
+const MAX_RETRY_DELAY: &str = "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms";
 
 /// A completely configured token issuer. The expected issuer and audience are required unless they
 /// are explicitly waived, because tokens meant for other services would otherwise be accepted.
@@ -114,8 +114,8 @@ impl KeySetSource {
     }
 }
 
-fn check_authority(authority: &str) -> Result<(), &'static str> {
-    let address = authority.rsplit('@').next().unwrap_or(authority);
+fn check_authority(ca: &str) -> Result<(), &'static str> {
+    let address = ca.rsplit('@').next().unwrap_or(ca);
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !address.ends_with(']') => (host, Some(port)),
         _ => (address, None),
@@ -188,7 +188,7 @@ impl<'a> Reader<'_, 'a> {
         let intervals = RefreshIntervals {
             refresh_ms: self.number(REFRESH, 3_600_000),
             retry_ms: self.number(RETRY, 100),
-            longest_retry_ms: self.number(LONGEST_RETRY, 10_000),
+            longest_retry_ms: self.number(MAX_RETRY_DELAY, 10_000),
         };
         Some(IssuerSettings {
             keys: keys.ok()?,

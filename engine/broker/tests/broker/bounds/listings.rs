@@ -21,7 +21,7 @@ use crate::rig::Rig;
 const ITEMS: usize = 5000;
 
 /// The maximum items between two pauses: one slice, plus the items of one topic or coordinator.
-const MOST_ITEMS: usize = 1600;
+const MAX_ITEMS: usize = 1600;
 
 fn names(prefix: &str) -> Vec<String> {
     (0..ITEMS).map(|at| format!("{prefix}-{at}")).collect()
@@ -118,10 +118,10 @@ fn get(rig: &Rig, path: &str) -> String {
 
 fn pausing<T>(rig: &Rig, what: &str, send: impl FnOnce() -> T) -> T {
     let before = rig.broker().count(Counter::ListingPauses);
-    let answer = send();
+    let response = send();
     let pauses = rig.broker().count(Counter::ListingPauses) - before;
-    assert!(pauses >= (ITEMS / MOST_ITEMS) as u64, "{what}: {pauses}");
-    answer
+    assert!(pauses >= (ITEMS / MAX_ITEMS) as u64, "{what}: {pauses}");
+    response
 }
 
 #[test]

@@ -57,8 +57,8 @@ async fn a_required_certificate_must_come_from_the_ca() {
         tls: Some(site.keys.client(Some("admin"), &Keys::new())),
         ..admin.clone()
     };
-    for refused in [foreign, Browser::of(&site, "admin", Method::Basic)] {
-        assert!(refused.send("GET /metrics", "").is_err());
+    for rejected in [foreign, Browser::of(&site, "admin", Method::Basic)] {
+        assert!(rejected.send("GET /metrics", "").is_err());
     }
     // A wrong header does not fall back to the certificate.
     assert_eq!(

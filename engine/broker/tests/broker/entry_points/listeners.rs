@@ -229,7 +229,7 @@ async fn every_kafka_listener_serves_only_callers_with_permissions() {
     }
 }
 
-async fn assert_refused(client: &Client, case: &str) {
+async fn assert_rejected(client: &Client, case: &str) {
     let options = ConsumerOptions::new(TOPIC).from(OffsetSpec::Earliest);
     let read = async { client.consumer(options).await?.next().await };
     assert!(read.await.is_err(), "{case}");
@@ -248,7 +248,7 @@ async fn the_native_port_does_not_bypass_listener_security() {
     };
     for case in listener_cases().into_iter().filter(closed) {
         let site = case.start().await;
-        assert_refused(&site.rig.client().await, &format!("{case:?}")).await;
+        assert_rejected(&site.rig.client().await, &format!("{case:?}")).await;
     }
 }
 
@@ -259,9 +259,9 @@ async fn a_native_stream_ends_with_its_permission() {
         config.security = Security::Required;
     })
     .await;
-    assert_refused(&site.rig.client().await, "a stranger").await;
+    assert_rejected(&site.rig.client().await, "a stranger").await;
     let alice = connect_as(&site.rig, "alice").await;
-    assert_refused(&alice, "a user without permissions").await;
+    assert_rejected(&alice, "a user without permissions").await;
     for deletes_user in [false, true] {
         site.set_acls("alice", &[MAY_READ]).await;
         let options = ConsumerOptions::new(TOPIC).from(OffsetSpec::Earliest);

@@ -1,6 +1,6 @@
 //! Requests every route of the HTTP server as each kind of caller.
 //!
-//! A route must refuse anonymous clients and users without permissions, unless this file lists it
+//! A route must reject anonymous clients and users without permissions, unless this file lists it
 //! as an exception. A new route is therefore tested without any change here.
 
 use millrace_client::AccessRule;
@@ -115,9 +115,9 @@ fn assert_unauthenticated(browser: &Browser) {
     for route in all_routes() {
         let (status, text) = request(browser, &route, "", "");
         assert_no_leak(&route, &text);
-        let is_refused = [401, 421].contains(&status);
+        let is_rejected = [401, 421].contains(&status);
         assert!(
-            is_refused || is_public(&route),
+            is_rejected || is_public(&route),
             "{route} with {:?}: {status}",
             browser.headers
         );
@@ -174,7 +174,7 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
                 );
             }
         }
-        // The same requests succeed with permissions, so the refusals had no other cause.
+        // The same requests succeed with permissions, so the rejections had no other cause.
         for route in all_routes() {
             let admin = Browser::of(&site, "admin", method);
             let (status, text) = request(&admin, &route, &id, "&plan");

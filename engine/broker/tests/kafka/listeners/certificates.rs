@@ -11,7 +11,7 @@ use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
 use millrace_net::tls::{ClientAuth, KeySource};
-use millrace_testkit::certificates::{Authority, Files, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Files, Until};
 use millrace_testkit::poll::eventually;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -31,10 +31,10 @@ fn ssl(name: &str, certificate: &Path, key: &Path) -> KafkaListener {
     listener
 }
 
-/// Returns whether a TLS client that trusts only `authority` gets a response.
-fn is_served_by_tls(rig: &Rig, name: &str, authority: &Path) -> bool {
+/// Returns whether a TLS client that trusts only `ca` gets a response.
+fn is_served_by_tls(rig: &Rig, name: &str, ca: &Path) -> bool {
     let mut roots = RootCertStore::empty();
-    let root = CertificateDer::from_pem_file(authority).unwrap();
+    let root = CertificateDer::from_pem_file(ca).unwrap();
     roots.add(root).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
@@ -60,7 +60,10 @@ fn problems(rig: &Rig) -> String {
 
 #[test]
 fn each_listener_has_its_own_protocol_and_certificate() {
-    let authorities = [Authority::new("one"), Authority::new("two")];
+    let authorities = [
+        CertificateAuthority::new("one"),
+        CertificateAuthority::new("two"),
+    ];
     let [one, two] = [0, 1].map(|at| authorities[at].issue(&[], Until::Later));
     let rig = start(vec![
         listener("PLAIN", ListenerProtocol::Plaintext),
@@ -76,8 +79,8 @@ fn each_listener_has_its_own_protocol_and_certificate() {
     ];
     for name in ["PLAIN", "OWN", "ONE", "TWO"] {
         assert_eq!(is_served(&mut connect(&rig, name)), name == "PLAIN");
-        for (owner, authority) in trusted {
-            let is_served = is_served_by_tls(&rig, name, authority);
+        for (owner, ca) in trusted {
+            let is_served = is_served_by_tls(&rig, name, ca);
             assert_eq!(is_served, name == owner, "{name}, trusting {owner}");
         }
     }
@@ -90,9 +93,9 @@ fn each_listener_has_its_own_protocol_and_certificate() {
 
 #[test]
 fn a_required_client_certificate_makes_tls_mandatory_on_the_default_port() {
-    let authority = Authority::new("clients");
+    let ca = CertificateAuthority::new("clients");
     let rig = Rig::start_with(|config| {
-        config.tls_client_ca.0 = Some(authority.file());
+        config.tls_client_ca.0 = Some(ca.file());
         config.adaptive_listener.tls.client_auth = ClientAuth::Required;
     });
     assert!(!is_served(&mut connect(&rig, "KAFKA")));
@@ -102,8 +105,8 @@ fn a_required_client_certificate_makes_tls_mandatory_on_the_default_port() {
 
 #[test]
 fn an_unusable_key_prevents_the_start() {
-    let authority = Authority::new("one");
-    let [one, other] = [(); 2].map(|()| authority.issue(&[], Until::Later));
+    let ca = CertificateAuthority::new("one");
+    let [one, other] = [(); 2].map(|()| ca.issue(&[], Until::Later));
     let mut rig = Rig::start();
     rig.shut_down();
     let mut config = rig.config().clone();
@@ -126,10 +129,13 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
     };
     symlink("..data/cert.pem", at("tls.crt")).unwrap();
     symlink("..data/key.pem", at("tls.key")).unwrap();
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (
+        CertificateAuthority::new("old"),
+        CertificateAuthority::new("new"),
+    );
     mount(&old.issue(&[], Until::Later));
     let rig = start(vec![ssl("OUTSIDE", &at("tls.crt"), &at("tls.key"))]);
-    let is_trusted = |by: &Authority| is_served_by_tls(&rig, "OUTSIDE", &by.file());
+    let is_trusted = |by: &CertificateAuthority| is_served_by_tls(&rig, "OUTSIDE", &by.file());
     assert!(is_trusted(&old) && !is_trusted(&new));
 
     mount(&new.issue(&[], Until::LongAgo));
@@ -153,7 +159,10 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
 
 #[test]
 fn the_brokers_own_certificate_is_renewed_without_a_signal() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (
+        CertificateAuthority::new("old"),
+        CertificateAuthority::new("new"),
+    );
     let (files, renewed) = (old.issue(&[], Until::Later), new.issue(&[], Until::Later));
     let rig = Rig::start_with(|config| {
         config.tls_certificate.0 = Some(files.certificate.clone());

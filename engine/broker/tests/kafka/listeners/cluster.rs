@@ -192,8 +192,8 @@ fn check_leader_hints(kafka: &mut Kafka, addresses: &[Address]) {
         let leader = expected.first().map_or(-1, |_| partition + 1);
         let request = produce_request(-1, "t", [(partition, Some(batch(&["x"])))]);
         let response = produced(kafka.call(10, request));
-        let refused = &response.responses[0].partition_responses[0];
-        assert_eq!(refused.current_leader.leader_id, leader);
+        let rejected = &response.responses[0].partition_responses[0];
+        assert_eq!(rejected.current_leader.leader_id, leader);
         let hints = response.node_endpoints.into_iter();
         assert_eq!(Vec::from_iter(hints.map(|it| (it.host, it.port))), expected);
         let mut request = fetch_request("t", [(partition, 0)]);

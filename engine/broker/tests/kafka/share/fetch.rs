@@ -10,7 +10,7 @@ use millrace_testkit::delays;
 
 use super::consumer::*;
 use crate::client::batch;
-use crate::logins::{connect, connect_as, give_password};
+use crate::logins::{connect, connect_as, set_password};
 use crate::quotas::limit;
 use crate::rig::Rig;
 
@@ -109,7 +109,7 @@ fn a_throttled_consumer_acknowledges_but_acquires_nothing() {
 #[test]
 fn a_permission_that_is_revoked_during_the_wait_withholds_the_records() {
     let rig = start(1, 0);
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
     let mut a = ShareConsumer::on(connect_as(&rig, "admin"), "g", "a", "t", &[0]);
     a.next.max_wait_ms = 60_000;

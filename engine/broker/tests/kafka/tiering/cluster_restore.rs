@@ -59,10 +59,10 @@ fn a_restore_fences_the_running_cluster_and_groups_continue() {
     assert_filled(&mut kafka, "t", 0, 40..120);
 
     delete(&old, "t");
-    assert_refused(&old, "topic", &json!({"topic": "t"}), "another cluster");
-    assert_refused(&old, "cluster", &json!({}), "without topics");
+    assert_rejected(&old, "topic", &json!({"topic": "t"}), "another cluster");
+    assert_rejected(&old, "cluster", &json!({}), "without topics");
     new.shut_down();
-    new.start_again();
+    new.restart();
     fill(&mut connect(&new), "t", 0, 80..84);
     wait_uploaded(&mut connect(&new), "t", 0);
     assert_filled(&mut connect(&new), "t", 0, 0..84);
@@ -75,8 +75,8 @@ fn the_store_of_another_cluster_is_rejected_and_unchanged() {
     let other = store.broker();
     eventually("the refusal", || {
         match try_create(&mut connect(&other), "t", 1, &TIERED) {
-            Err((code, why)) => {
-                code == ErrorCode::InvalidConfig && why.contains("belongs to another cluster")
+            Err((code, reason)) => {
+                code == ErrorCode::InvalidConfig && reason.contains("belongs to another cluster")
             }
             // The store was too slow for the check, so the deletion has to respect the owner.
             Ok(()) => {
@@ -85,8 +85,8 @@ fn the_store_of_another_cluster_is_rejected_and_unchanged() {
             }
         }
     });
-    assert_refused(&other, "topic", &json!({"topic": "t"}), "another cluster");
-    assert_refused(
+    assert_rejected(&other, "topic", &json!({"topic": "t"}), "another cluster");
+    assert_rejected(
         &other,
         "cluster",
         &json!({"topics": ["typo"]}),
@@ -99,9 +99,9 @@ fn the_store_of_another_cluster_is_rejected_and_unchanged() {
     assert!(objects(&store, "") == before);
 
     fs::write(store.path().join("store"), "millrace 1 00000000\n{}").unwrap();
-    assert_refused(&store.broker(), "cluster", &json!({}), "damaged");
+    assert_rejected(&store.broker(), "cluster", &json!({}), "damaged");
     fs::remove_file(store.path().join("store")).unwrap();
-    assert_refused(
+    assert_rejected(
         &store.broker(),
         "topic",
         &json!({"topic": "t"}),
@@ -120,7 +120,7 @@ fn interrupted_restore(store: &Store) -> Rig {
         panic!("another response");
     };
     client.sync("g", &joined).unwrap();
-    assert_refused(&rig, "cluster", &json!({}), "has members");
+    assert_rejected(&rig, "cluster", &json!({}), "has members");
     assert_eq!(client.leave("g", &joined.member_id), ErrorCode::None);
     rig
 }
@@ -130,7 +130,7 @@ fn an_interrupted_restore_continues_with_its_original_end_offsets() {
     let store = abandoned_store();
     let mut rig = interrupted_restore(&store);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     eventually("the leader", || {
         offset(&mut connect(&rig), "t", 0, LATEST) == 40
     });
@@ -204,7 +204,7 @@ fn a_topic_is_not_restored_while_its_head_has_a_later_format() {
     let rig = store.broker();
     let report = restore(&rig, "cluster", &json!({})).unwrap();
     assert!(report["warnings"].to_string().contains(&key), "{report}");
-    assert_refused(&rig, "topic", &json!({"topic": "t"}), &key);
+    assert_rejected(&rig, "topic", &json!({"topic": "t"}), &key);
     fs::write(store.path().join(&key), head).unwrap();
     restore(&rig, "topic", &json!({"topic": "t"})).unwrap();
     assert_filled(&mut connect(&rig), "t", 0, 0..40);
@@ -232,7 +232,7 @@ fn an_attached_topic_rejects_writes_and_its_deletion_leaves_the_store_unchanged(
     let before = objects(&store, "");
     let rig = store.reader("main");
     let mut kafka = connect(&rig);
-    assert_refused(
+    assert_rejected(
         &rig,
         "topic",
         &json!({"topic": "t", "source": store.url()}),

@@ -20,11 +20,11 @@ fn a_topic_deleted_during_an_outage_is_purged_later_and_its_successor_is_untouch
     rig.shut_down();
     store.end_outage();
     assert!(objects(&store, &old).len() > 2);
-    rig.start_again();
+    rig.restart();
     eventually("the purge", || {
         objects(&store, &old).is_empty() && stored_topic(&rig, &old).is_null()
     });
-    assert_refused(
+    assert_rejected(
         &rig,
         "topic",
         &json!({"topic": "t", "new_name": "u"}),
@@ -57,7 +57,7 @@ fn a_deleted_topic_is_restored_and_keeps_new_records_over_a_restart() {
     fill(&mut connect(&rig), "t", 0, 40..48);
     rig.shut_down();
     store.end_outage();
-    rig.start_again();
+    rig.restart();
     assert_filled(&mut connect(&rig), "t", 0, 0..48);
     wait_uploaded(&mut connect(&rig), "t", 0);
 }
@@ -83,16 +83,16 @@ fn topics_with_the_same_name_are_restored_by_id() {
     let first = uploaded_topic(&rig, "t", 8);
     delete(&rig, "t");
     uploaded_topic(&rig, "t", 4);
-    assert_refused(&rig, "topic", &json!({"topic": "t"}), "exists");
+    assert_rejected(&rig, "topic", &json!({"topic": "t"}), "exists");
     delete(&rig, "t");
-    assert_refused(&rig, "topic", &json!({"topic": "t"}), "several topics");
-    assert_refused(
+    assert_rejected(&rig, "topic", &json!({"topic": "t"}), "several topics");
+    assert_rejected(
         &rig,
         "topic",
         &json!({"topic": "t", "new_name": "__cluster_metadata"}),
         "reserved",
     );
-    assert_refused(
+    assert_rejected(
         &rig,
         "topic",
         &json!({"topic": "t", "id": "x"}),

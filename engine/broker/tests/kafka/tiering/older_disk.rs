@@ -25,7 +25,7 @@ fn rolled_back(store: &Store, later_starts: u64) -> Rig {
     rig.shut_down();
     copy(rig.data_dir(), snapshot.path());
     for start in 1..=later_starts {
-        rig.start_again();
+        rig.restart();
         fill(&mut connect(&rig), "t", 0, 8 * start..8 * start + 8);
         wait_uploaded(&mut connect(&rig), "t", 0);
         rig.shut_down();
@@ -40,7 +40,7 @@ fn the_log_continues_after_the_uploaded_records() {
     for later_starts in [1, 3] {
         let store = Store::new();
         let (mut rig, end) = (rolled_back(&store, later_starts), 8 * later_starts + 8);
-        rig.start_again();
+        rig.restart();
         let mut kafka = connect(&rig);
         eventually("the leader", || {
             offset(&mut kafka, "t", 0, LATEST) == end as i64
@@ -57,7 +57,7 @@ fn records_that_reuse_uploaded_offsets_during_an_outage_stay_on_the_disk() {
     let mut rig = rolled_back(&store, 1);
     let uploaded = objects(&store, "/head");
     store.begin_outage();
-    rig.start_again();
+    rig.restart();
     fill(&mut connect(&rig), "t", 0, 8..60);
     store.end_outage();
     for _ in 0..2 {
@@ -69,7 +69,7 @@ fn records_that_reuse_uploaded_offsets_during_an_outage_stay_on_the_disk() {
         assert!(offset(&mut kafka, "t", 0, EARLIEST_LOCAL) <= 8);
         assert_filled(&mut kafka, "t", 0, 0..60);
         rig.shut_down();
-        rig.start_again();
+        rig.restart();
     }
     assert!(objects(&store, "/head") == uploaded);
 }

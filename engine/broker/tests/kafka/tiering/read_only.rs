@@ -66,7 +66,7 @@ async fn all_readers_follow_the_owner_and_write_nothing() {
     };
     rig.shut_down();
     let before = objects();
-    rig.start_again();
+    rig.restart();
     let kafka = &mut connect(&rig);
     assert_filled(kafka, "t", 0, 20..100);
     let data = kafka.fetch("t", 0, 20);

@@ -41,7 +41,7 @@ pub(super) fn restore(rig: &Rig, kind: &str, body: &Value) -> Result<Value, Stri
 }
 
 #[track_caller]
-pub(super) fn assert_refused(rig: &Rig, kind: &str, body: &Value, reason: &str) {
+pub(super) fn assert_rejected(rig: &Rig, kind: &str, body: &Value, reason: &str) {
     let message = restore(rig, kind, body).unwrap_err();
     assert!(message.contains(reason), "{message}");
 }

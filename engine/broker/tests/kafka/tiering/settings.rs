@@ -1,4 +1,4 @@
-//! Tests the settings of tiered storage and their refusals.
+//! Tests the settings of tiered storage and their rejections.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use crate::stored::unpack;
 const ENABLE: (&str, &str) = ("remote.storage.enable", "true");
 
 #[track_caller]
-fn assert_refused(outcome: Outcome, words: &str) {
+fn assert_rejected(outcome: Outcome, words: &str) {
     let (code, message) = outcome.unwrap_err();
     assert_eq!(code, ErrorCode::InvalidConfig, "{message}");
     assert!(message.contains(words), "{message}");
@@ -19,15 +19,15 @@ fn a_broker_without_its_own_store_rejects_tiering() {
     let store = Store::new();
     let rig = store.reader("other");
     let kafka = &mut connect(&rig);
-    assert_refused(try_create(kafka, "t", 1, &[ENABLE]), "remote.storage.url");
+    assert_rejected(try_create(kafka, "t", 1, &[ENABLE]), "remote.storage.url");
     kafka.topic("t");
-    assert_refused(alter(kafka, "t", &[ENABLE]), "remote.storage.url");
+    assert_rejected(alter(kafka, "t", &[ENABLE]), "remote.storage.url");
     for internal in [
         ("remote.storage.activated", "true"),
         ("remote.storage.source", "other"),
     ] {
-        assert_refused(try_create(kafka, "u", 1, &[internal]), "no such setting");
-        assert_refused(alter(kafka, "t", &[internal]), "no such setting");
+        assert_rejected(try_create(kafka, "u", 1, &[internal]), "no such setting");
+        assert_rejected(alter(kafka, "t", &[internal]), "no such setting");
     }
     assert_eq!(fs::read_dir(store.path()).unwrap().count(), 0);
 }
@@ -59,20 +59,20 @@ fn conflicting_limits_are_rejected_only_with_tiering() {
     ];
     for (number, [first, second]) in conflicts.into_iter().enumerate() {
         let topic = &format!("t{number}");
-        assert_refused(
+        assert_rejected(
             try_create(kafka, topic, 1, &[ENABLE, first, second]),
             first.0,
         );
-        assert_refused(alter(kafka, "tiered", &[first, second]), first.0);
+        assert_rejected(alter(kafka, "tiered", &[first, second]), first.0);
         try_create(kafka, topic, 1, &[first, second]).unwrap();
-        assert_refused(alter(kafka, topic, &[ENABLE]), first.0);
+        assert_rejected(alter(kafka, topic, &[ENABLE]), first.0);
     }
     let equal = [
         ("local.retention.ms", "7d"),
         ("remote.log.copy.disable", "true"),
     ];
     alter(kafka, "tiered", &equal).unwrap();
-    assert_refused(alter(kafka, "__consumer_offsets", &[ENABLE]), "internal");
+    assert_rejected(alter(kafka, "__consumer_offsets", &[ENABLE]), "internal");
 }
 
 #[test]
@@ -84,8 +84,8 @@ fn disabling_requires_consent_to_delete() {
     // The reset of an unknown setting is ignored, so the topic stays tiered.
     alter(kafka, "t", &[("remote.storage.activated", "")]).unwrap();
     let (off, reset) = ((ENABLE.0, "false"), (ENABLE.0, ""));
-    assert_refused(alter(kafka, "t", &[off]), "remote.log.copy.disable=true");
-    assert_refused(
+    assert_rejected(alter(kafka, "t", &[off]), "remote.log.copy.disable=true");
+    assert_rejected(
         alter(kafka, "t", &[reset]),
         "remote.log.delete.on.disable=true",
     );

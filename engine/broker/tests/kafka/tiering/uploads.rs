@@ -22,7 +22,7 @@ fn a_consumer_reads_each_record_once_while_segments_are_evicted() {
     rig.shut_down();
     let meta = fs::read_to_string(rig.data_dir().join("meta.properties")).unwrap();
     assert!(meta.contains("version=6"), "{meta}");
-    rig.start_again();
+    rig.restart();
     assert_filled(&mut connect(&rig), "t", 0, 0..400);
 }
 
@@ -114,7 +114,7 @@ fn delayed_records_are_tiered_after_their_delivery() {
         );
         wait_evicted(&mut kafka, "t", 0, offsets.end as i64);
         rig.shut_down();
-        rig.start_again();
+        rig.restart();
     }
     let mut kafka = connect(&rig);
     assert_filled(&mut kafka, "t", 0, 0..40);
@@ -136,7 +136,7 @@ fn the_backlog_includes_logs_that_no_client_has_opened() {
     create(&mut connect(&rig), "t", 1, &[]);
     fill(&mut connect(&rig), "t", 0, 0..4);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let status = restore_api::api(&rig, "GET disks", "").unwrap();
     let backlog = status["disks"][0]["storage"]["tiering"]["backlog_bytes"].as_u64();
     assert!(backlog > Some(0), "{status}");

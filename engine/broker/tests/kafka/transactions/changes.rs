@@ -31,8 +31,8 @@ fn topic_deletion_does_not_block_transaction_completion() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     for flow in Flow::ALL {
-        for is_made_again in [false, true] {
-            let name = |what: &str| format!("{what}-{flow:?}-{is_made_again}");
+        for is_recreated in [false, true] {
+            let name = |what: &str| format!("{what}-{flow:?}-{is_recreated}");
             let (stays, goes) = (name("stays"), name("goes"));
             kafka.topic(&stays);
             kafka.topic(&goes);
@@ -45,14 +45,14 @@ fn topic_deletion_does_not_block_transaction_completion() {
             producer.sequence = 0;
             assert_eq!(producer.produce(&mut kafka, &goes, &["a"]), ErrorCode::None);
             delete(&mut kafka, &goes);
-            if is_made_again {
+            if is_recreated {
                 kafka.topic(&goes);
             }
             assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
             eventually_within(TIMEOUT, "the last stable offset", || {
                 end_for(&mut kafka, &stays, COMMITTED) == 2
             });
-            if !is_made_again {
+            if !is_recreated {
                 kafka.topic(&goes);
             }
             // The old topic must not block readers of the new one, although a marker may have

@@ -50,7 +50,7 @@ fn a_damaged_record_loses_only_its_content_and_producers_continue() {
         .unwrap();
     bytes[second] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    rig.start_again();
+    rig.restart();
 
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     assert_eq!(producer.produce(&mut kafka, "t", &["d"]), ErrorCode::None);

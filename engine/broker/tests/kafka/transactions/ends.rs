@@ -81,8 +81,8 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     assert_eq!(producer.produce(&mut kafka, "t", &["b"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     for illegal in [0, -1, 900_001] {
-        let refused = Producer::try_begin(&mut kafka, "id", Flow::Tv2, illegal);
-        assert_eq!(refused.err(), Some(ErrorCode::InvalidTransactionTimeout));
+        let rejected = Producer::try_begin(&mut kafka, "id", Flow::Tv2, illegal);
+        assert_eq!(rejected.err(), Some(ErrorCode::InvalidTransactionTimeout));
     }
 }
 
@@ -97,7 +97,7 @@ fn a_restart_keeps_open_transactions_and_completes_prepared_ones() {
     assert_eq!(ending.produce(&mut kafka, "t", &["b"]), ErrorCode::None);
     assert_eq!(ending.end(&mut kafka, true), ErrorCode::None);
     rig.shut_down();
-    rig.start_again();
+    rig.restart();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     assert_eq!(
         end_for(&mut kafka, "t", COMMITTED),

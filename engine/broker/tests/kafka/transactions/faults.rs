@@ -39,9 +39,9 @@ fn a_request_names_the_transaction_of_its_batches() {
     let mut producer = Producer::begin(&mut kafka, "id", Flow::Tv2);
     let batch = producer.batch(&["a"]);
     let unnamed = produce_request(-1, "t", [(0, Some(batch.clone()))]);
-    let refused = only(kafka.call(12, unnamed));
+    let rejected = only(kafka.call(12, unnamed));
     let code = ErrorCode::TransactionalIdAuthorizationFailed as i16;
-    assert_eq!(refused.error_code, code);
+    assert_eq!(rejected.error_code, code);
     // A batch stays non-transactional even if the request has a transactional id.
     let mut plain = produce_request(-1, "t", [(0, Some(crate::client::batch(&["plain"])))]);
     plain.transactional_id = Some("id".to_owned());

@@ -203,8 +203,8 @@ async fn consume_transform_produce_is_exactly_once() {
             rounds += 1;
             let mut transaction = producer.begin().await.unwrap();
             for read in &batch {
-                let answer = ProducerRecord::new(read.record.value.clone().unwrap());
-                transaction.send("to", answer).await.unwrap();
+                let response = ProducerRecord::new(read.record.value.clone().unwrap());
+                transaction.send("to", response).await.unwrap();
             }
             transaction.commit_offsets(&mut member).await.unwrap();
             match rounds % 3 {
@@ -227,10 +227,10 @@ async fn an_auto_commit_member_cannot_join_a_transaction() {
     let mut member = member(&client, CommitMode::Every(Duration::from_secs(5))).await;
     let mut producer = producer(&client, "id").await;
     let mut transaction = producer.begin().await.unwrap();
-    let refused = transaction.commit_offsets(&mut member).await.unwrap_err();
+    let rejected = transaction.commit_offsets(&mut member).await.unwrap_err();
     assert!(
-        refused.to_string().contains("CommitMode::Manual"),
-        "{refused}"
+        rejected.to_string().contains("CommitMode::Manual"),
+        "{rejected}"
     );
     transaction.commit().await.unwrap();
 }

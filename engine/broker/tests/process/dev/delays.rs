@@ -113,13 +113,13 @@ fn a_full_backlog_rejects_producers_until_it_is_delivered() {
         kafka.produce(TOPIC, 0, batch.clone());
     }
     eventually("the limit", || metric(&dev, "delayed_full_partitions") == 1);
-    let refused = only(kafka.call(
+    let rejected = only(kafka.call(
         PRODUCE,
         produce_request(-1, TOPIC, [(0, Some(batch.clone()))]),
     ));
-    assert_eq!(refused.error_code, ErrorCode::KafkaStorageError as i16);
+    assert_eq!(rejected.error_code, ErrorCode::KafkaStorageError as i16);
     assert!(
-        refused
+        rejected
             .error_message
             .unwrap()
             .contains("delivery.delay.max.bytes")

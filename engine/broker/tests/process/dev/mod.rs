@@ -77,17 +77,17 @@ fn call_text(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, St
         "{method} {path} HTTP/1.1\r\nhost: {http}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
     );
     stream.write_all((head + body).as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, body.to_owned())
 }
 
 fn left_by(process: u32) -> Vec<String> {
     let name = format!("millrace-dev-{process}-");
-    let places = [Path::new("/dev/shm").to_owned(), std::env::temp_dir()];
-    let entries = places.iter().flat_map(std::fs::read_dir).flatten();
+    let paths = [Path::new("/dev/shm").to_owned(), std::env::temp_dir()];
+    let entries = paths.iter().flat_map(std::fs::read_dir).flatten();
     let names = entries.flatten().map(|entry| entry.file_name());
     let names = names.map(|name| name.to_string_lossy().into_owned());
     names.filter(|found| found.starts_with(&name)).collect()
@@ -239,12 +239,12 @@ fn injected_faults_fail_the_requested_number_of_requests() {
     kafka.produce("users", 0, batch(&["a"]));
     for _ in 0..2 {
         let request = produce_request(-1, "orders", [(0, Some(batch(&["a"])))]);
-        let refused = only(kafka.call(PRODUCE, request));
-        assert_eq!(refused.error_code, ErrorCode::NotLeaderOrFollower as i16);
+        let rejected = only(kafka.call(PRODUCE, request));
+        assert_eq!(rejected.error_code, ErrorCode::NotLeaderOrFollower as i16);
     }
     assert_eq!(kafka.produce("orders", 0, batch(&["a"])), 0);
-    let refused = kafka.fetch("orders", 0, 0);
-    assert_eq!(refused.error_code, ErrorCode::KafkaStorageError as i16);
+    let rejected = kafka.fetch("orders", 0, 0);
+    assert_eq!(rejected.error_code, ErrorCode::KafkaStorageError as i16);
     assert_eq!(records(&kafka.fetch("orders", 0, 0)).len(), 1);
     assert_eq!(dev.call("GET", "/dev/fault", ""), (200, json!([])));
     // Cancel the fault before it triggers.

@@ -38,7 +38,7 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
         ("offsets.topic.segment.bytes", "1MiB"),
     ]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit("other", "t", &[(0, 77)]);
     let mut round = 0;
     for incarnation in 1..=3 {
@@ -53,7 +53,7 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
             );
         }
         rig.kill();
-        rig.start_again();
+        rig.restart();
         kafka = rig.kafka();
         check(&mut kafka, round - 1);
         let records = rig.metric("millrace_group_records_replayed_total");
@@ -73,7 +73,7 @@ fn kills_around_a_checkpoint_lose_nothing() {
         ("offsets.topic.segment.bytes", "1MiB"),
     ]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit("other", "t", &[(0, 77)]);
     let mut round = 0;
     for _ in 0..6 {
@@ -81,7 +81,7 @@ fn kills_around_a_checkpoint_lose_nothing() {
         commit_much(&mut kafka, round..round + rounds);
         round += rounds;
         rig.kill();
-        rig.start_again();
+        rig.restart();
         kafka = rig.kafka();
         check(&mut kafka, round - 1);
     }

@@ -16,7 +16,7 @@ fn groups() -> impl Iterator<Item = String> {
 }
 
 fn partitions(kafka: &mut Kafka) {
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn commits_survive_a_clean_shutdown_and_a_kill() {
             0 => rig.stop(),
             _ => rig.kill(),
         }
-        rig.start_again();
+        rig.restart();
     }
 }
 
@@ -110,7 +110,7 @@ fn an_invalid_offset_is_stored_as_sent() {
     kafka.commit("g", "t", &[(0, -1), (1, -2)]);
     assert_eq!(kafka.committed("g", "t", &[0, 1]), [-1, -2]);
     rig.kill();
-    rig.start_again();
+    rig.restart();
     assert_eq!(rig.kafka().committed("g", "t", &[0, 1]), [-1, -2]);
 }
 
@@ -121,7 +121,7 @@ fn a_new_topic_accepts_commits() {
     // Repeat quickly, because a coordinator learns of topic changes only at intervals.
     for number in 0..12 {
         let topic = format!("t-{number}");
-        kafka.make_topic(&topic);
+        kafka.auto_create_topic(&topic);
         let codes = kafka.try_commit("g", &topic, &[(0, number)], "");
         assert_eq!(codes.unwrap(), [ErrorCode::None], "{topic}");
         assert_eq!(kafka.committed("g", &topic, &[0]), [number]);
@@ -132,11 +132,11 @@ fn a_new_topic_accepts_commits() {
 fn a_new_topic_is_assigned_to_its_subscribers() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
-    kafka.make_topic("first");
+    kafka.auto_create_topic("first");
     for number in 0..12 {
         let (group, topic) = (format!("g-{number}"), format!("t-{number}"));
         kafka.commit(&group, "first", &[(0, 1)]);
-        kafka.make_topic(&topic);
+        kafka.auto_create_topic(&topic);
         let join = ConsumerGroupHeartbeatRequest {
             group_id: group,
             member_id: "member".to_owned(),
@@ -204,6 +204,6 @@ fn offset_deletion_is_permanent() {
         .collect();
     assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition as i16, 0]);
     rig.kill();
-    rig.start_again();
+    rig.restart();
     assert_eq!(rig.kafka().committed("g", "t", &[0, 1]), [3, -1]);
 }

@@ -13,7 +13,7 @@ const HOLD: (&str, &str) = ("group.heartbeat.hold.max.ms", "10m");
 const NO_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
 /// Long enough for a response that is not held.
-const A_WHILE: Duration = Duration::from_millis(300);
+const RESPONSE_WAIT: Duration = Duration::from_millis(300);
 
 /// A member whose client does not queue other requests behind its heartbeat.
 struct Member {
@@ -112,7 +112,7 @@ fn a_removed_member_is_notified() {
 #[test]
 fn a_held_heartbeat_does_not_block_later_requests() {
     let rig = Rig::start_with(&[HOLD, NO_DELAY]);
-    rig.kafka().make_topic("t");
+    rig.kafka().auto_create_topic("t");
     // Use members on both shards, so that some are not on the group's shard.
     for round in 0..8 {
         let mut member = Member::first(&rig, "apache-kafka-java");
@@ -167,7 +167,7 @@ fn heartbeats_are_not_held_after_a_client_disconnect() {
         let mut member = Member::first(&rig, "apache-kafka-java");
         member.kafka.send_heartbeat("g", &member.joined);
         let since = Instant::now();
-        let is_answered = |kafka: &mut Kafka| kafka.answers_heartbeat_within(A_WHILE);
+        let is_answered = |kafka: &mut Kafka| kafka.responds_to_heartbeat_within(RESPONSE_WAIT);
         while !is_answered(&mut member.kafka) {
             // Each client timeout closes the connection.
             member.kafka = connect(&rig, "apache-kafka-java");

@@ -29,7 +29,7 @@ fn the_offsets_topic_is_created_on_first_use_and_is_internal() {
     };
     assert!(internal().is_empty());
     let mut other = rig.kafka();
-    other.make_topic("t");
+    other.auto_create_topic("t");
     other.commit("g", "t", &[(0, 1)]);
     assert_eq!(internal(), [("__consumer_offsets".to_owned(), 5)]);
 }
@@ -43,23 +43,23 @@ async fn clients_cannot_modify_the_offsets_topic() {
     let options = ConnectOptions::new(rig.quic_address(), trust);
     let client = Client::connect(options).await.unwrap();
     let name = "__consumer_offsets";
-    refused(client.create_topic(name, Some(1), &[]).await);
+    rejected(client.create_topic(name, Some(1), &[]).await);
     tokio::task::block_in_place(|| {
         let mut kafka = rig.kafka();
-        kafka.make_topic("t");
+        kafka.auto_create_topic("t");
         kafka.commit("g", "t", &[(0, 1)]);
     });
-    refused(client.delete_topic(name).await);
-    refused(client.alter_topic(name, Some(99), &[]).await);
+    rejected(client.delete_topic(name).await);
+    rejected(client.alter_topic(name, Some(99), &[]).await);
     let log = LogId {
         topic: client.topic(name).await.unwrap().id,
         partition: PartitionId(0),
     };
-    refused(client.produce_stream(log, Acks::All).await);
-    refused(client.delete_records(log, None).await);
+    rejected(client.produce_stream(log, Acks::All).await);
+    rejected(client.delete_records(log, None).await);
 }
 
-fn refused<T>(result: Result<T, ClientError>) {
+fn rejected<T>(result: Result<T, ClientError>) {
     let error = result.err().unwrap();
     assert_eq!(error.code(), ErrorCode::InvalidTopicException, "{error}");
 }

@@ -48,7 +48,7 @@ fn acknowledged_commits_survive_ten_kills() {
         ("num.partitions", "3"),
         ("offsets.topic.segment.bytes", "64KiB"),
     ]);
-    rig.kafka().make_topic("t");
+    rig.kafka().auto_create_topic("t");
     let mut ledger = Ledger::new();
     let mut next = 0;
     for round in 0..10 * INCARNATIONS {
@@ -72,7 +72,7 @@ fn acknowledged_commits_survive_ten_kills() {
                 *entry = (entry.0.max(acknowledged), entry.1.max(sent));
             }
         }
-        rig.start_again();
+        rig.restart();
         let mut kafka = rig.kafka();
         for (&(group, partition), &(acknowledged, sent)) in &ledger {
             let found = kafka.committed(&name(group), "t", &[partition])[0];

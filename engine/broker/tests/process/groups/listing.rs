@@ -39,7 +39,7 @@ fn groups_of_all_shards_are_listed_also_after_a_restart() {
     let mut rig = Rig::start();
     let mut kafka = rig.kafka();
     assert!(list(&mut kafka, &[], &[]).is_empty());
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     let mut names: Vec<String> = (0..10).map(|number| format!("g{number}")).collect();
     names.sort();
     for name in &names {
@@ -55,7 +55,7 @@ fn groups_of_all_shards_are_listed_also_after_a_restart() {
         assert!(list(&mut kafka, &[], &["consumer"]).is_empty());
         assert!(list(&mut kafka, &["no such state"], &[]).is_empty());
         rig.kill();
-        rig.start_again();
+        rig.restart();
         kafka = rig.kafka();
     }
 }
@@ -64,7 +64,7 @@ fn groups_of_all_shards_are_listed_also_after_a_restart() {
 fn a_group_is_described_and_an_empty_one_deleted() {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit("g", "t", &[(0, 1)]);
     let joined = kafka.join("g", "");
     kafka.sync("g", &joined).unwrap();

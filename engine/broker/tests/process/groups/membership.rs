@@ -158,7 +158,7 @@ fn members_that_died_with_the_broker_expire_without_a_request() {
     };
     kafka.sync("g", &joined).unwrap();
     rig.kill();
-    rig.start_again();
+    rig.restart();
     // Only metrics are requested, so the coordinator must wake by itself.
     let stable = "millrace_groups{type=\"classic\",state=\"Stable\"} 1";
     let empty = "millrace_groups{type=\"classic\",state=\"Empty\"} 1";
@@ -176,7 +176,7 @@ fn a_generation_survives_a_restart() {
     let mut rig = Rig::start_with(&[DELAY]);
     let mut member = members(rig.kafka_address(), 1).remove(0);
     rig.kill();
-    rig.start_again();
+    rig.restart();
     member.kafka = rig.kafka();
     assert_eq!(
         member.heartbeat(),
@@ -220,9 +220,9 @@ fn a_stop_does_not_wait_for_a_rebalance() {
     });
     rig.stop();
     // The join must not succeed, whether a response arrives or the connection closes first.
-    if let Ok(Response::JoinGroup(answer)) = second.receive(ApiKey::JoinGroup, 7) {
+    if let Ok(Response::JoinGroup(reply)) = second.receive(ApiKey::JoinGroup, 7) {
         assert_eq!(
-            ErrorCode::from_i16(answer.error_code),
+            ErrorCode::from_i16(reply.error_code),
             ErrorCode::NotCoordinator
         );
     }

@@ -9,7 +9,7 @@ use super::rig::Rig;
 fn lag_is_end_offset_minus_committed_offset() {
     let mut rig = Rig::start_with(&[("num.partitions", "2")]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.produce("t", 0, 10);
     kafka.produce("t", 1, 3);
     kafka.commit("a \"group\"", "t", &[(0, 4), (1, 3)]);
@@ -39,6 +39,6 @@ fn lag_is_end_offset_minus_committed_offset() {
             thread::sleep(Duration::from_millis(50));
         }
         rig.kill();
-        rig.start_again();
+        rig.restart();
     }
 }

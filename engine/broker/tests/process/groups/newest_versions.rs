@@ -19,7 +19,7 @@ macro_rules! call {
 fn start() -> (Rig, Kafka, MetadataResponse) {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     let all = MetadataRequest {
         topics: None,
         ..Default::default()

@@ -34,11 +34,11 @@ impl Rig {
             directory: tempfile::tempdir().unwrap(),
             arguments,
         };
-        rig.start_again();
+        rig.restart();
         rig
     }
 
-    pub(crate) fn start_again(&mut self) {
+    pub(crate) fn restart(&mut self) {
         // A write beyond the file size limit then fails, as on a failing disk, instead of killing the
         // process.
         let ignore_file_size_signal = || {

@@ -60,7 +60,7 @@ fn confirmed_acknowledgements_survive_checkpoints_and_a_kill() {
         );
     }
     rig.kill();
-    rig.start_again();
+    rig.restart();
     assert_eq!(
         connect(&rig, "g").1.take(),
         [(3..4, 1), (4..5, 2), (5..6, 1), (499..500, 1)]
@@ -122,12 +122,12 @@ fn lose_records_of(rig: &mut Rig, work: impl FnOnce(&Rig)) {
     rig.stop();
     let copied = Command::new("cp").arg("-r").args([&log, &flushed]).status();
     assert!(copied.unwrap().success());
-    rig.start_again();
+    rig.restart();
     work(rig);
     rig.kill();
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&flushed, &log).unwrap();
-    rig.start_again();
+    rig.restart();
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_group_whose_initialization_was_lost_restarts_at_the_first_record() {
     let copied = Command::new("cp").arg("-r").args([&log, &stale]).status();
     assert!(copied.unwrap().success());
 
-    rig.start_again();
+    rig.restart();
     let (mut kafka, mut a) = connect(&rig, "g");
     create_group(&mut kafka, "g", &[]);
     a.take();
@@ -154,7 +154,7 @@ fn a_group_whose_initialization_was_lost_restarts_at_the_first_record() {
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&stale, &log).unwrap();
 
-    rig.start_again();
+    rig.restart();
     let (mut kafka, mut a) = connect(&rig, "g");
     assert_eq!(progress(&mut kafka), (-1, -1));
     let error = describe(&rig).remove(0).offsets.unwrap_err();
@@ -172,8 +172,8 @@ fn a_late_initialization_starts_at_the_time_of_the_join() {
     (0..9).for_each(|it| produce(&mut kafka, 3 * it..3 * it + 3));
     let topic = kafka.topic("t").topic_id;
     // This file prevents the creation of the share log.
-    let obstacle = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
-    std::fs::write(&obstacle, "").unwrap();
+    let blocker = rig.data_dir().join(format!("logs/{topic}-0.share-state"));
+    std::fs::write(&blocker, "").unwrap();
     eventually("the join", || match kafka.call(1, join("g", "t")) {
         Response::ShareGroupHeartbeat(it) => (it.error_code == 0).then_some(()),
         other => panic!("{other:?}"),
@@ -181,8 +181,8 @@ fn a_late_initialization_starts_at_the_time_of_the_join() {
     (9..20).for_each(|it| produce(&mut kafka, 3 * it..3 * it + 3));
     assert!(describe(&rig)[0].offsets.is_err());
     rig.kill();
-    std::fs::remove_file(&obstacle).unwrap();
-    rig.start_again();
+    std::fs::remove_file(&blocker).unwrap();
+    rig.restart();
     let (mut kafka, mut a) = connect(&rig, "g");
     assert_eq!(a.take()[0].0.start, 27);
     assert_eq!(progress(&mut kafka), (27, 33));
@@ -225,6 +225,6 @@ fn a_failed_write_confirms_nothing_and_pauses_delivery() {
     a.send_fetch(0);
     assert_eq!(a.receive_fetch(), Err(ErrorCode::KafkaStorageError));
     rig.kill();
-    rig.start_again();
+    rig.restart();
     assert_eq!(connect(&rig, "g").1.take(), [(1..3, 1)]);
 }

@@ -14,7 +14,7 @@ fn start() -> (Rig, Kafka) {
         ("group.streams.initial.rebalance.delay.ms", "0"),
     ]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     (rig, kafka)
 }
 
@@ -84,7 +84,7 @@ fn a_member_keeps_its_tasks_when_the_coordinator_is_killed() {
         [0, 1, 2]
     );
     rig.kill();
-    rig.start_again();
+    rig.restart();
     let mut kafka = rig.kafka();
     assert_eq!(listed(&mut kafka), "streams Stable");
     let after = heartbeat(&mut kafka, before.member_epoch);
@@ -112,7 +112,7 @@ fn only_an_empty_group_is_converted_and_it_keeps_its_offsets() {
         );
         heartbeat(&mut kafka, -1);
         rig.kill();
-        rig.start_again();
+        rig.restart();
         kafka = rig.kafka();
         assert_eq!(listed(&mut kafka), "streams Empty");
         assert_eq!(kafka.committed("app", "t", &[1]), [42]);
@@ -125,19 +125,19 @@ fn unsupported_features_and_failed_creations_are_explained() {
         &mut request.topology.as_mut().unwrap().subtopologies[0]
     }
     let (_rig, mut kafka) = start();
-    let mut refuses = |text: &str, change: fn(&mut StreamsGroupHeartbeatRequest)| {
+    let mut rejects = |text: &str, change: fn(&mut StreamsGroupHeartbeatRequest)| {
         let mut request = streams_join("app", "t");
         change(&mut request);
         let response = send(&mut kafka, request);
         assert_eq!(response.error_code, ErrorCode::InvalidRequest as i16);
         assert!(response.error_message.unwrap().contains(text));
     };
-    refuses("static", |it| it.instance_id = Some("i".to_owned()));
-    refuses("all null", |it| it.standby_tasks = None);
-    refuses("warm-up", |it| {
+    rejects("static", |it| it.instance_id = Some("i".to_owned()));
+    rejects("all null", |it| it.standby_tasks = None);
+    rejects("warm-up", |it| {
         it.warmup_tasks = Some(vec![StreamsTaskIds::default()])
     });
-    refuses("patterns", |it| {
+    rejects("patterns", |it| {
         subtopology(it).source_topic_regex.push("t.*".to_owned())
     });
 

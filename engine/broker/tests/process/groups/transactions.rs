@@ -124,7 +124,7 @@ fn start(timeout_ms: i32) -> (Rig, Kafka, Producer) {
         ("offsets.topic.segment.bytes", "1MiB"),
     ]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit(GROUP, "t", &[(0, 5)]);
     let producer = Producer::begin(&mut kafka, timeout_ms);
     (rig, kafka, producer)
@@ -144,13 +144,13 @@ fn pending_offsets_outlive_a_checkpoint_and_a_kill() {
         assert_eq!(stable(&mut kafka), Err(ErrorCode::UnstableOffsetCommit));
         assert_eq!(kafka.committed(GROUP, "t", &[0]), [5]);
         rig.kill();
-        rig.start_again();
+        rig.restart();
         kafka = rig.kafka();
     }
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     wait_for_stable(&mut kafka, 9);
     rig.kill();
-    rig.start_again();
+    rig.restart();
     kafka = rig.kafka();
     wait_for_stable(&mut kafka, 9);
 }
@@ -179,6 +179,6 @@ fn a_marker_is_retried_after_a_disk_error() {
     }
     assert_ne!(stable(&mut kafka), Ok(9));
     rig.kill();
-    rig.start_again();
+    rig.restart();
     wait_for_stable(&mut rig.kafka(), 9);
 }

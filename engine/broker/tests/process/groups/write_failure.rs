@@ -28,7 +28,7 @@ pub(crate) fn limit_files(pid: u32, bytes: u64) {
 fn a_failed_write_keeps_the_previous_commit() {
     let mut rig = Rig::start_with(&[("offsets.topic.num.partitions", "1")]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit("g", "t", &[(0, 1)]);
     limit_files(rig.pid(), 64 << 10);
     let words = "x".repeat(4_000);
@@ -46,7 +46,7 @@ fn a_failed_write_keeps_the_previous_commit() {
     assert_eq!(kafka.committed("g", "t", &[0]), [last]);
     assert!(rig.metric("millrace_group_write_failures_total") > 0);
     rig.kill();
-    rig.start_again();
+    rig.restart();
     let mut kafka = rig.kafka();
     assert_eq!(kafka.committed("g", "t", &[0]), [last]);
     kafka.commit("g", "t", &[(0, 1_000)]);
@@ -60,7 +60,7 @@ fn an_oversized_group_is_rejected_without_affecting_others() {
         ("group.initial.rebalance.delay.ms", "0"),
     ]);
     let mut kafka = rig.kafka();
-    kafka.make_topic("t");
+    kafka.auto_create_topic("t");
     kafka.commit("other", "t", &[(0, 1)]);
     let joined = kafka.join("g", "");
     let assignment = SyncGroupRequestAssignment {
@@ -74,10 +74,10 @@ fn an_oversized_group_is_rejected_without_affecting_others() {
         assignments: vec![assignment],
         ..SyncGroupRequest::default()
     };
-    let Response::SyncGroup(refused) = kafka.call(5, request) else {
+    let Response::SyncGroup(rejected) = kafka.call(5, request) else {
         panic!("another answer");
     };
-    let code = ErrorCode::from_i16(refused.error_code);
+    let code = ErrorCode::from_i16(rejected.error_code);
     assert_eq!(code, ErrorCode::UnknownServerError);
     assert_eq!(rig.metric("millrace_group_write_failures_total"), 0);
     assert_eq!(kafka.committed("other", "t", &[0]), [1]);

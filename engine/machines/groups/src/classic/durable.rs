@@ -6,7 +6,7 @@ use super::hold::Hold;
 use super::{ClassicGroup, Member, State};
 use crate::context::GroupContext;
 use crate::record::{ClassicGroupValue, ClassicMemberValue};
-use crate::size::most_bytes_of_member;
+use crate::size::max_bytes_of_member;
 use crate::{DescribedGroup, DescribedMember, GroupRecord, GroupType};
 
 impl ClassicGroup {
@@ -53,7 +53,7 @@ impl ClassicGroup {
         // yet.
         let is_leaderless = self.leader.is_none() && !self.members.is_empty();
         if is_leaderless || self.members.len() > max_size {
-            self.begin_again(context);
+            self.restart_rebalance(context);
         }
     }
 
@@ -110,7 +110,7 @@ impl ClassicGroup {
         let protocol = self.protocol.as_deref();
         let members = self.members.iter().map(|(id, member)| {
             let blobs = [member.metadata(protocol).len(), member.assignment.len()];
-            most_bytes_of_member(id, member.instance.as_deref(), &member.client, blobs)
+            max_bytes_of_member(id, member.instance.as_deref(), &member.client, blobs)
         });
         let names = [
             Some(&self.name),

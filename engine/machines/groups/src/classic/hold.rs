@@ -53,7 +53,7 @@ impl ClassicGroup {
     ) {
         match self.try_heartbeat(context, request) {
             Err(code) => context.fail(ticket, code),
-            Ok(()) => self.answer_heartbeat(context, ticket, request),
+            Ok(()) => self.respond_to_heartbeat(context, ticket, request),
         }
     }
 
@@ -110,7 +110,7 @@ impl ClassicGroup {
         }
     }
 
-    fn answer_heartbeat(
+    fn respond_to_heartbeat(
         &mut self,
         context: &mut GroupContext<'_>,
         ticket: Ticket,
@@ -132,7 +132,7 @@ impl ClassicGroup {
             after(before, by_session).min(after(context.now, by_setting))
         });
         match until.filter(|until| *until > context.now) {
-            None => context.answer(ticket, Response::Done),
+            None => context.respond_when_durable(ticket, Response::Done),
             Some(until) => {
                 member.hold.ticket = Some(ticket);
                 self.waiting.insert(ticket, id.clone());
@@ -141,7 +141,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Responds to the member's held heartbeat if `is_meant` accepts its ticket.
+    /// Responds to the member's held heartbeat if `is_selected` accepts its ticket.
     fn release(
         &mut self,
         context: &mut GroupContext<'_>,
@@ -156,7 +156,7 @@ impl ClassicGroup {
         {
             self.waiting.remove(&ticket);
             self.deadlines.cancel(&Timer::Heartbeat(id.to_owned()));
-            context.answer(ticket, Response::Done);
+            context.respond_when_durable(ticket, Response::Done);
         }
     }
 }

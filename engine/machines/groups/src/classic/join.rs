@@ -17,7 +17,7 @@ impl ClassicGroup {
         request: JoinGroup,
     ) {
         let result = if !self.has_room_for(&request, context.settings.max_size) {
-            self.turn_away(context, &request.member);
+            self.reject(context, &request.member);
             Err(ErrorCode::GroupMaxSizeReached)
         } else if !self.can_agree(&request) {
             Err(ErrorCode::InconsistentGroupProtocol)
@@ -27,7 +27,7 @@ impl ClassicGroup {
         } else if self.pending.contains(&request.member) {
             self.join_as_promised(context, ticket, client, &request)
         } else {
-            self.join_again(context, ticket, client, &request)
+            self.rejoin(context, ticket, client, &request)
         };
         if let Err(code) = result {
             context.fail(ticket, code);
@@ -51,7 +51,7 @@ impl ClassicGroup {
             || self.members.len() + self.pending.len() < max_size
     }
 
-    fn turn_away(&mut self, context: &mut GroupContext<'_>, id: &str) {
+    fn reject(&mut self, context: &mut GroupContext<'_>, id: &str) {
         if self.members.contains_key(id) {
             self.remove_member(context, id, ErrorCode::GroupMaxSizeReached);
             self.after_removal(context);
@@ -89,7 +89,7 @@ impl ClassicGroup {
                 self.pending.insert(id.clone());
                 let due = after(context.now, request.session_timeout_ms.into());
                 self.deadlines.set(Timer::Session(id.clone()), due);
-                context.answer(ticket, Response::MemberIdRequired { member: id });
+                context.respond_when_durable(ticket, Response::MemberIdRequired { member: id });
             }
             None => {
                 let id = context.ids.named(&client.id);
@@ -117,7 +117,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn join_again(
+    fn rejoin(
         &mut self,
         context: &mut GroupContext<'_>,
         ticket: Ticket,
@@ -133,10 +133,12 @@ impl ClassicGroup {
         match self.state {
             State::Empty => return Err(ErrorCode::UnknownMemberId),
             // The previous join response may have been lost.
-            State::Completing if same => self.answer_current(context, ticket, &request.member),
+            State::Completing if same => {
+                self.respond_with_current(context, ticket, &request.member)
+            }
             // A leader that rejoins requests a rebalance, because it has seen the topics change.
             State::Stable if same && !is_leader => {
-                self.answer_current(context, ticket, &request.member);
+                self.respond_with_current(context, ticket, &request.member);
             }
             State::Preparing(_) | State::Completing | State::Stable => {
                 self.update_member(&request.member, client, request);
@@ -167,7 +169,7 @@ impl ClassicGroup {
     }
 
     /// Responds to a member's join with the current generation.
-    pub(super) fn answer_current(
+    pub(super) fn respond_with_current(
         &mut self,
         context: &mut GroupContext<'_>,
         ticket: Ticket,
@@ -177,7 +179,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(id) {
             member.hold.session_begins(context.now);
         }
-        context.answer(ticket, Response::Joined(self.joined(id)));
+        context.respond_when_durable(ticket, Response::Joined(self.joined(id)));
     }
 
     pub(super) fn joined(&self, id: &str) -> JoinedGroup {

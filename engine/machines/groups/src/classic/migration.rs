@@ -61,12 +61,12 @@ impl ClassicGroup {
         for id in &ids {
             group.touch(context.now, id);
         }
-        group.begin_again(context);
+        group.restart_rebalance(context);
         group
     }
 
     /// Fails all pending requests with `REBALANCE_IN_PROGRESS`, so that the members rejoin.
-    pub(crate) fn send_back(&mut self, context: &mut GroupContext<'_>) {
+    pub(crate) fn fail_with_rebalance(&mut self, context: &mut GroupContext<'_>) {
         for ticket in std::mem::take(&mut self.waiting).into_keys() {
             context.fail(ticket, ErrorCode::RebalanceInProgress);
         }

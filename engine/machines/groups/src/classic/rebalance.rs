@@ -23,7 +23,7 @@ impl ClassicGroup {
         match self.state {
             State::Preparing(_) => self.complete_if_all_joined(context),
             State::Empty => self.begin_first(context),
-            State::Completing | State::Stable => self.begin_again(context),
+            State::Completing | State::Stable => self.restart_rebalance(context),
         }
     }
 
@@ -32,7 +32,7 @@ impl ClassicGroup {
         match self.state {
             State::Empty => {}
             State::Preparing(_) => self.complete_if_all_joined(context),
-            State::Completing | State::Stable => self.begin_again(context),
+            State::Completing | State::Stable => self.restart_rebalance(context),
         }
     }
 
@@ -76,12 +76,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and fails its pending requests with `why`.
+    /// Removes a member and fails its pending requests with `reason`.
     pub(super) fn remove_member(
         &mut self,
         context: &mut GroupContext<'_>,
         id: &str,
-        why: ErrorCode,
+        reason: ErrorCode,
     ) {
         self.forget_timers(id);
         self.unsynced.remove(id);
@@ -97,7 +97,7 @@ impl ClassicGroup {
         }
         for ticket in member.tickets() {
             self.waiting.remove(&ticket);
-            context.fail(ticket, why);
+            context.fail(ticket, reason);
         }
         if self.leader.as_deref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
@@ -122,11 +122,11 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn begin_again(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn restart_rebalance(&mut self, context: &mut GroupContext<'_>) {
         self.unsynced.clear();
         self.deadlines.cancel(&Timer::Syncs);
         match self.state {
-            State::Completing => self.give_up_syncs(context),
+            State::Completing => self.fail_pending_syncs(context),
             _ => self.fail_waiting_heartbeats(context),
         }
         self.enter(State::Preparing(Preparing::Again), context.now);
@@ -198,7 +198,7 @@ impl ClassicGroup {
             };
             if let Some(ticket) = member.joining.take() {
                 self.waiting.remove(&ticket);
-                self.answer_current(context, ticket, &id);
+                self.respond_with_current(context, ticket, &id);
             }
         }
     }
@@ -231,12 +231,13 @@ impl ClassicGroup {
     }
 
     /// Fails all pending syncs, so that the members rejoin.
-    fn give_up_syncs(&mut self, context: &mut GroupContext<'_>) {
+    fn fail_pending_syncs(&mut self, context: &mut GroupContext<'_>) {
         let mut given_up = Vec::new();
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.syncing.take() {
                 self.waiting.remove(&ticket);
-                context.answer(ticket, Response::failed(ErrorCode::RebalanceInProgress));
+                context
+                    .respond_when_durable(ticket, Response::failed(ErrorCode::RebalanceInProgress));
                 given_up.push(id.clone());
             }
         }

@@ -36,8 +36,8 @@ impl ClassicGroup {
         {
             self.write(context);
             self.touch(context.now, &new);
-            let joined = self.joined_again(request, leader_before, new);
-            context.answer(ticket, Response::Joined(joined));
+            let joined = self.rejoin_response(request, leader_before, new);
+            context.respond_when_durable(ticket, Response::Joined(joined));
         } else {
             self.await_join(context, &new, ticket);
             self.rebalance(context);
@@ -46,7 +46,7 @@ impl ClassicGroup {
 
     /// Builds the join response. A leader that supports it gets `skip_assignment`. An older client
     /// gets the previous leader's id, so that it does not assign.
-    fn joined_again(
+    fn rejoin_response(
         &self,
         request: &JoinGroup,
         leader_before: Option<String>,

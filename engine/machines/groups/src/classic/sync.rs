@@ -30,7 +30,7 @@ impl ClassicGroup {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
         let differs =
-            |stated: &Option<String>, is: &Option<String>| stated.is_some() && stated != is;
+            |declared: &Option<String>, is: &Option<String>| declared.is_some() && declared != is;
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
         {
@@ -48,7 +48,7 @@ impl ClassicGroup {
             }
             State::Stable => {
                 self.touch(context.now, &request.member);
-                self.answer_sync(context, ticket, &request.member);
+                self.respond_to_sync(context, ticket, &request.member);
             }
         }
         self.unsynced.remove(&request.member);
@@ -84,7 +84,7 @@ impl ClassicGroup {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
         if !self.can_be_written(context) {
-            return self.refuse_assignment(context);
+            return self.reject_assignment(context);
         }
         self.enter(State::Stable, context.now);
         self.write(context);
@@ -96,31 +96,31 @@ impl ClassicGroup {
         for (id, ticket) in waiting {
             self.waiting.remove(&ticket);
             self.touch(context.now, &id);
-            self.answer_sync(context, ticket, &id);
+            self.respond_to_sync(context, ticket, &id);
         }
     }
 
     /// Rejects an assignment that makes the group's record too large. As in Kafka, all pending
     /// syncs fail and the group rebalances.
-    fn refuse_assignment(&mut self, context: &mut GroupContext<'_>) {
-        let mut refused = Vec::new();
+    fn reject_assignment(&mut self, context: &mut GroupContext<'_>) {
+        let mut rejected = Vec::new();
         for (id, member) in &mut self.members {
             member.assignment = Bytes::new();
             if let Some(ticket) = member.syncing.take() {
                 self.waiting.remove(&ticket);
                 context.fail(ticket, ErrorCode::UnknownServerError);
-                refused.push(id.clone());
+                rejected.push(id.clone());
             }
         }
-        for id in refused {
+        for id in rejected {
             self.touch(context.now, &id);
         }
-        self.begin_again(context);
+        self.restart_rebalance(context);
     }
 
-    fn answer_sync(&self, context: &mut GroupContext<'_>, ticket: Ticket, id: &str) {
+    fn respond_to_sync(&self, context: &mut GroupContext<'_>, ticket: Ticket, id: &str) {
         let assignment = self.members.get(id).map(|member| member.assignment.clone());
-        context.answer(
+        context.respond_when_durable(
             ticket,
             Response::Synced {
                 protocol_type: self.protocol_type.clone(),

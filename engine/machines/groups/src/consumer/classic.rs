@@ -13,8 +13,8 @@ use super::limits::MAX_ID_LEN;
 use super::member::empty_metadata;
 use super::timers::TimerKind;
 use super::{
-    ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Member, Moment,
-    Outcome, Partitions, failure,
+    ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Member, Outcome,
+    Partitions, RequestContext, failure,
 };
 use crate::record::{ClassicWithinConsumer, ConsumerMemberValue, MemberState};
 use crate::{
@@ -30,7 +30,7 @@ impl ConsumerGroup {
     /// The same errors as in Kafka. The group is then unchanged.
     pub fn join_classic(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         client: &Client,
         request: &JoinGroup,
         new_member: &str,
@@ -40,7 +40,7 @@ impl ConsumerGroup {
             true => new_member,
             false => &request.member,
         };
-        let admission = self.admit_classic(moment, id, request)?;
+        let admission = self.admit_classic(context, id, request)?;
         self.check_protocols(request, &admission)?;
         let metadata = request.protocols.first().map(|(_, metadata)| metadata);
         let metadata =
@@ -67,12 +67,12 @@ impl ConsumerGroup {
             admission,
             details,
             regex: None,
-            rights: None,
-            owned: Some(by_id(&subscription.owned, moment.topics)),
+            permissions: None,
+            owned: Some(by_id(&subscription.owned, context.topics)),
         };
-        self.admit_and_reconcile(moment, arrival, &mut records);
+        self.admit_and_reconcile(context, arrival, &mut records);
         self.timers.clear(id, TimerKind::Join);
-        let wait = moment.after(i64::from(request.rebalance_timeout_ms));
+        let wait = context.after(i64::from(request.rebalance_timeout_ms));
         self.timers.set(id, TimerKind::Sync, wait);
         let response = Response::Joined(JoinedGroup {
             generation: self.members[id].current.epoch,
@@ -93,7 +93,7 @@ impl ConsumerGroup {
     /// must rejoin.
     pub fn sync_classic(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         request: &SyncGroup,
     ) -> Result<Response, Failure> {
         let id = self.identify(&request.member, request.instance.as_deref())?;
@@ -116,15 +116,15 @@ impl ConsumerGroup {
         if self.epoch > member.current.epoch
             && member.current.state != MemberState::UnrevokedPartitions
         {
-            self.await_join(moment, &id);
+            self.await_join(context, &id);
             return Err(failure(
                 ErrorCode::RebalanceInProgress,
                 "the group is rebalancing; rejoin it",
             ));
         }
-        let assignment = assignment_blob(member, moment.topics);
+        let assignment = assignment_blob(member, context.topics);
         self.timers.clear(&id, TimerKind::Sync);
-        self.renew_session(moment, &id);
+        self.renew_session(context, &id);
         Ok(Response::Synced {
             protocol_type: request.protocol_type.clone(),
             protocol_name: request.protocol_name.clone(),
@@ -139,7 +139,7 @@ impl ConsumerGroup {
     /// it must revoke partitions, or the partitions it waits for are free. Otherwise as in Kafka.
     pub fn heartbeat_classic(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         request: &Heartbeat,
     ) -> Result<Response, Failure> {
         let id = self.identify(&request.member, request.instance.as_deref())?;
@@ -150,9 +150,9 @@ impl ConsumerGroup {
                 MemberState::UnrevokedPartitions => true,
                 MemberState::UnreleasedPartitions => !self.waits_for_others(&id, member),
             };
-        self.renew_session(moment, &id);
+        self.renew_session(context, &id);
         if must_join {
-            self.await_join(moment, &id);
+            self.await_join(context, &id);
             return Err(failure(
                 ErrorCode::RebalanceInProgress,
                 "the group is rebalancing; rejoin it",
@@ -163,7 +163,7 @@ impl ConsumerGroup {
 
     /// Handles a LeaveGroup for members of either protocol, because administrators also use it to
     /// remove members.
-    pub fn leave_group(&mut self, moment: &Moment<'_>, request: &LeaveGroup) -> Outcome {
+    pub fn leave_group(&mut self, context: &RequestContext<'_>, request: &LeaveGroup) -> Outcome {
         let mut results = Vec::new();
         let mut leaving = Vec::new();
         for member in &request.members {
@@ -177,7 +177,7 @@ impl ConsumerGroup {
             }
         }
         let mut records = Vec::new();
-        self.remove_members(moment, &leaving, &mut records);
+        self.remove_members(context, &leaving, &mut records);
         Outcome {
             response: Response::Left(results),
             records,
@@ -186,7 +186,7 @@ impl ConsumerGroup {
 
     fn admit_classic(
         &self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         id: &str,
         request: &JoinGroup,
     ) -> Result<Admission, Failure> {
@@ -208,7 +208,7 @@ impl ConsumerGroup {
         }
         match self.members.contains_key(id) {
             true => Ok(Admission::Stays),
-            false => self.check_room(moment).map(|()| Admission::Joins),
+            false => self.check_room(context).map(|()| Admission::Joins),
         }
     }
 
@@ -270,10 +270,10 @@ impl ConsumerGroup {
     }
 
     /// Gives a member that must rejoin its rebalance timeout to do so.
-    fn await_join(&mut self, moment: &Moment<'_>, id: &str) {
+    fn await_join(&mut self, context: &RequestContext<'_>, id: &str) {
         let ms = i64::from(self.members[id].details.rebalance_timeout_ms);
         self.timers
-            .set_if_absent(id, TimerKind::Join, moment.after(ms));
+            .set_if_absent(id, TimerKind::Join, context.after(ms));
     }
 
     fn identify_leaving(&self, leaving: &LeavingMember) -> Result<String, Failure> {
@@ -288,8 +288,8 @@ impl ConsumerGroup {
     }
 }
 
-fn inconsistent(why: &str) -> Failure {
-    failure(ErrorCode::InconsistentGroupProtocol, why)
+fn inconsistent(reason: &str) -> Failure {
+    failure(ErrorCode::InconsistentGroupProtocol, reason)
 }
 
 fn described(

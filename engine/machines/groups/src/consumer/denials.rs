@@ -1,10 +1,10 @@
 //! Removes from each member's regular expression the topics that the member may not describe.
 //!
 //! The log stores all matches of an expression and no principals. Like timers, denials exist only
-//! in memory: every heartbeat carries the member's rights, so a new coordinator learns them within
+//! in memory: every heartbeat carries the member's permissions, so a new coordinator learns them within
 //! one heartbeat interval and then checks them against the stored target assignment.
 //!
-//! **Invariant:** a member's rights are applied before its heartbeat is reconciled, so its
+//! **Invariant:** a member's permissions are applied before its heartbeat is reconciled, so its
 //! expression never gives it a partition of a denied topic.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use millrace_model::TopicId;
 
 use super::ConsumerGroup;
-use crate::{Identity, TopicAcls, TopicRights, TopicsImage};
+use crate::{Identity, TopicAcls, TopicPermissions, TopicsImage};
 
 /// The denied topics of the members that subscribe to a regular expression.
 #[derive(Clone, Debug, Default)]
@@ -72,25 +72,25 @@ impl Denials {
 }
 
 impl ConsumerGroup {
-    /// Applies the rights of a member's heartbeat. Returns whether the target assignment must be
+    /// Applies the permissions of a member's heartbeat. Returns whether the target assignment must be
     /// recomputed.
-    pub(super) fn apply_rights(
+    pub(super) fn apply_permissions(
         &mut self,
         id: &str,
-        rights: Option<TopicRights>,
+        permissions: Option<TopicPermissions>,
         topics: &TopicsImage,
     ) -> bool {
         if self.members[id].details.subscribed_regex.is_none() {
             return false;
         }
-        let (identity, acls) = rights.map(|it| (it.identity, it.acls)).unzip();
+        let (identity, acls) = permissions.map(|it| (it.identity, it.acls)).unzip();
         let acls_matter = acls.is_some_and(|acls| self.apply_acls(acls));
         let member_matters = match self.denials.members.get(id) {
             Some(known) if known.identity == identity => false,
             Some(_) => self.evaluate_member(id, identity),
             None => {
                 self.evaluate_member(id, identity);
-                self.epoch <= self.target_epoch && !self.target_fits_rights(id, topics)
+                self.epoch <= self.target_epoch && !self.target_fits_permissions(id, topics)
             }
         };
         acls_matter || member_matters
@@ -148,9 +148,9 @@ impl ConsumerGroup {
         has_changed
     }
 
-    /// Checks a target that was computed without knowing the member's rights. It must not give the
+    /// Checks a target that was computed without knowing the member's permissions. It must not give the
     /// member a denied topic, nor leave one of its permitted topics unassigned.
-    fn target_fits_rights(&self, id: &str, topics: &TopicsImage) -> bool {
+    fn target_fits_permissions(&self, id: &str, topics: &TopicsImage) -> bool {
         let names = self.topics_of_member(id);
         let permitted: BTreeSet<TopicId> = names
             .filter_map(|name| Some(topics.by_name.get(name)?.id))

@@ -6,7 +6,7 @@ use millrace_model::{Timestamp, TopicId};
 
 use super::denials::Denials;
 use super::timers::{TimerKind, Timers};
-use super::{Current, Member, Moment, Partitions};
+use super::{Current, Member, Partitions, RequestContext};
 use crate::record::{
     ConsumerGroupValue, ConsumerMemberValue, CurrentMemberValue, MemberState, RegexValue,
     TargetMemberValue, TargetMetadataValue,
@@ -92,19 +92,19 @@ impl ConsumerGroup {
     }
 
     /// Starts every member's session and revocation timers after the log is replayed.
-    pub fn started(&mut self, moment: &Moment<'_>) {
+    pub fn started(&mut self, context: &RequestContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
-            self.renew_session(moment, &id);
-            self.watch_revocation(moment, &id);
+            self.renew_session(context, &id);
+            self.watch_revocation(context, &id);
         }
     }
 
     /// Removes members that missed a deadline. Returns the records, to be written as one batch.
-    pub fn expire(&mut self, moment: &Moment<'_>) -> Vec<GroupRecord> {
-        let expired: Vec<String> = self.timers.expired(moment.now).into_iter().collect();
+    pub fn expire(&mut self, context: &RequestContext<'_>) -> Vec<GroupRecord> {
+        let expired: Vec<String> = self.timers.expired(context.now).into_iter().collect();
         let mut records = Vec::new();
-        self.remove_members(moment, &expired, &mut records);
+        self.remove_members(context, &expired, &mut records);
         records
     }
 
@@ -243,7 +243,7 @@ impl ConsumerGroup {
     /// Removes members and bumps the group epoch once.
     pub(super) fn remove_members(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         ids: &[String],
         records: &mut Vec<GroupRecord>,
     ) {
@@ -254,7 +254,7 @@ impl ConsumerGroup {
             self.remove_member(id, records);
         }
         self.drop_unused_regexes(records);
-        self.raise_epoch(moment.topics, records);
+        self.raise_epoch(context.topics, records);
         if self.members.is_empty() {
             let caught_up = self.target_epoch_record(self.epoch);
             self.write(records, caught_up);
@@ -355,27 +355,27 @@ impl ConsumerGroup {
     }
 
     /// Restarts a member's session timer.
-    pub(super) fn renew_session(&mut self, moment: &Moment<'_>, id: &str) {
+    pub(super) fn renew_session(&mut self, context: &RequestContext<'_>, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
         };
         let ms = match &member.details.classic {
             Some(classic) => i64::from(classic.session_timeout_ms),
-            None => i64::from(moment.settings.consumer_session_timeout_ms),
+            None => i64::from(context.settings.consumer_session_timeout_ms),
         };
-        self.timers.set(id, TimerKind::Session, moment.after(ms));
+        self.timers.set(id, TimerKind::Session, context.after(ms));
     }
 
     /// Sets or clears the member's revocation deadline. It also applies to a classic member,
     /// however often it rejoins.
-    pub(super) fn watch_revocation(&mut self, moment: &Moment<'_>, id: &str) {
+    pub(super) fn watch_revocation(&mut self, context: &RequestContext<'_>, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
         };
         let revokes = member.current.state == MemberState::UnrevokedPartitions;
         if revokes && !member.is_away() {
             let ms = i64::from(member.details.rebalance_timeout_ms);
-            self.timers.set(id, TimerKind::Revoke, moment.after(ms));
+            self.timers.set(id, TimerKind::Revoke, context.after(ms));
         } else {
             self.timers.clear(id, TimerKind::Revoke);
         }

@@ -5,11 +5,11 @@ use millrace_model::{ErrorCode, TopicId};
 use super::member::empty_metadata;
 use super::timers::TimerKind;
 use super::{
-    ConsumerGroup, Current, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, Moment, Outcome,
-    Partitions, failure, reconcile, request,
+    ConsumerGroup, Current, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, Outcome,
+    Partitions, RequestContext, failure, reconcile, request,
 };
 use crate::record::ConsumerMemberValue;
-use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response, TopicRights};
+use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response, TopicPermissions};
 
 /// How a validated member is admitted to the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct Arrival {
     /// The topics that match the member's regular expression, if it is new to the group.
     pub(super) regex: Option<Vec<String>>,
     /// The permissions that restrict the regular expression.
-    pub(super) rights: Option<TopicRights>,
+    pub(super) permissions: Option<TopicPermissions>,
     /// The partitions that the member reports as owned.
     pub(super) owned: Option<Partitions>,
 }
@@ -43,16 +43,16 @@ impl ConsumerGroup {
     /// members and no epoch.
     pub fn heartbeat(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         client: &Client,
         request: &ConsumerHeartbeat,
         new_member: &str,
     ) -> Result<Outcome, Failure> {
-        request::check(request, moment.settings)?;
+        request::check(request, context.settings)?;
         match request.member_epoch {
-            LEAVE_EPOCH => self.leave(moment, request),
-            LEAVE_STATIC_EPOCH => self.leave_for_a_while(moment, request),
-            _ => self.stay(moment, client, request, new_member),
+            LEAVE_EPOCH => self.leave(context, request),
+            LEAVE_STATIC_EPOCH => self.leave_for_a_while(context, request),
+            _ => self.stay(context, client, request, new_member),
         }
     }
 
@@ -98,7 +98,7 @@ impl ConsumerGroup {
 
     fn stay(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         client: &Client,
         request: &ConsumerHeartbeat,
         new_member: &str,
@@ -108,20 +108,20 @@ impl ConsumerGroup {
             id => id,
         };
         let owned = request.owned.as_deref().map(Partitions::from_list);
-        let admission = self.admit(moment, id, request, owned.as_ref())?;
+        let admission = self.admit(context, id, request, owned.as_ref())?;
         let before = self.arriving(id, &admission).cloned().unwrap_or_default();
         let details = described(&before.details, client, request);
-        let regex = self.resolve_new(&details, moment)?;
+        let regex = self.resolve_new(&details, context)?;
         let mut records = Vec::new();
         let arrival = Arrival {
             member: id.to_owned(),
             admission,
             details,
             regex,
-            rights: request.rights.clone(),
+            permissions: request.permissions.clone(),
             owned,
         };
-        self.admit_and_reconcile(moment, arrival, &mut records);
+        self.admit_and_reconcile(context, arrival, &mut records);
         if before.is_classic() {
             self.timers.clear(id, TimerKind::Join);
             self.timers.clear(id, TimerKind::Sync);
@@ -133,7 +133,7 @@ impl ConsumerGroup {
         let response = Response::ConsumerHeartbeat {
             member: id.to_owned(),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: moment.settings.consumer_heartbeat_interval_ms,
+            heartbeat_interval_ms: context.settings.consumer_heartbeat_interval_ms,
             assignment: (request::is_full(request) || missed || has_changed)
                 .then(|| current.assigned.to_list()),
         };
@@ -144,7 +144,7 @@ impl ConsumerGroup {
     /// member by one step, and sets its timers.
     pub(super) fn admit_and_reconcile(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         arrival: Arrival,
         records: &mut Vec<GroupRecord>,
     ) {
@@ -153,7 +153,7 @@ impl ConsumerGroup {
             admission,
             details,
             regex,
-            rights,
+            permissions,
             owned,
         } = arrival;
         let before = self.arriving(&id, &admission).map(|member| &member.details);
@@ -163,7 +163,7 @@ impl ConsumerGroup {
         });
         let changed = before != Some(&details);
         if let (Some(expression), Some(topics)) = (&details.subscribed_regex, regex) {
-            self.write_regex(moment, expression.clone(), topics, records);
+            self.write_regex(context, expression.clone(), topics, records);
         }
         if let Admission::TakesOver(old) = &admission {
             self.replace_member(old, &id, details, records);
@@ -173,26 +173,26 @@ impl ConsumerGroup {
         }
         if resubscribes {
             self.drop_unused_regexes(records);
-            self.raise_epoch(moment.topics, records);
+            self.raise_epoch(context.topics, records);
             self.denials.forget(&id);
         }
-        let has_new_rights = self.apply_rights(&id, rights, moment.topics);
-        if has_new_rights && self.epoch <= self.target_epoch {
-            self.raise_epoch(moment.topics, records);
+        let has_new_permissions = self.apply_permissions(&id, permissions, context.topics);
+        if has_new_permissions && self.epoch <= self.target_epoch {
+            self.raise_epoch(context.topics, records);
         }
         // The member's target may have topics that it must not get. A classic member would have to
         // join again to learn of a later assignment.
-        let is_outdated = (resubscribes || has_new_rights) && self.targets.contains_key(&id);
-        if is_outdated || self.members[&id].is_classic() || moment.now >= self.next_assignment_at {
-            self.retarget(moment, records);
+        let is_outdated = (resubscribes || has_new_permissions) && self.targets.contains_key(&id);
+        if is_outdated || self.members[&id].is_classic() || context.now >= self.next_assignment_at {
+            self.retarget(context, records);
         }
-        self.reconcile_member(moment, &id, owned.as_ref(), records);
-        self.renew_session(moment, &id);
+        self.reconcile_member(context, &id, owned.as_ref(), records);
+        self.renew_session(context, &id);
     }
 
     fn reconcile_member(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         id: &str,
         owned: Option<&Partitions>,
         records: &mut Vec<GroupRecord>,
@@ -208,13 +208,13 @@ impl ConsumerGroup {
         if next != *current {
             let record = self.current_record(id, &next);
             self.write(records, record);
-            self.watch_revocation(moment, id);
+            self.watch_revocation(context, id);
         }
     }
 
     fn admit(
         &self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         id: &str,
         request: &ConsumerHeartbeat,
         owned: Option<&Partitions>,
@@ -232,7 +232,7 @@ impl ConsumerGroup {
             Some(member) => {
                 check_epoch(member, request.member_epoch, owned).map(|()| Admission::Stays)
             }
-            None if joins => self.check_room(moment).map(|()| Admission::Joins),
+            None if joins => self.check_room(context).map(|()| Admission::Joins),
             None => Err(unknown(id)),
         }
     }
@@ -257,8 +257,8 @@ impl ConsumerGroup {
     }
 
     /// Checks that the group has room for another member.
-    pub(super) fn check_room(&self, moment: &Moment<'_>) -> Result<(), Failure> {
-        let max = moment.settings.consumer_max_size;
+    pub(super) fn check_room(&self, context: &RequestContext<'_>) -> Result<(), Failure> {
+        let max = context.settings.consumer_max_size;
         match self.members.len() < max as usize {
             true => Ok(()),
             false => Err(failure(
@@ -279,12 +279,12 @@ impl ConsumerGroup {
 
     fn leave(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<Outcome, Failure> {
         let id = self.identify(&request.member, request.instance.as_deref())?;
         let mut records = Vec::new();
-        self.remove_members(moment, &[id], &mut records);
+        self.remove_members(context, &[id], &mut records);
         Ok(left(request, records))
     }
 
@@ -292,7 +292,7 @@ impl ConsumerGroup {
     /// and its assignment is kept until its session expires.
     fn leave_for_a_while(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<Outcome, Failure> {
         let id = self.identify(&request.member, request.instance.as_deref())?;
@@ -304,7 +304,7 @@ impl ConsumerGroup {
         let mut records = Vec::new();
         let record = self.current_record(&id, &away);
         self.write(&mut records, record);
-        self.watch_revocation(moment, &id);
+        self.watch_revocation(context, &id);
         for duty in [TimerKind::Join, TimerKind::Sync] {
             self.timers.clear(&id, duty);
         }

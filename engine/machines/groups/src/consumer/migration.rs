@@ -11,7 +11,7 @@ use super::classic::{assignment_blob, by_id};
 use super::member::empty_metadata;
 use super::{
     ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolError, ConsumerProtocolSubscription,
-    Current, Moment, failure,
+    Current, RequestContext, failure,
 };
 use crate::record::{ClassicWithinConsumer, ConsumerGroupValue, ConsumerMemberValue};
 use crate::{Client, Failure, GroupRecord, MigrationPolicy};
@@ -69,23 +69,23 @@ impl ConsumerGroup {
     /// [`ErrorCode::GroupIdNotFound`], as in Kafka, if the policy forbids the upgrade, the group
     /// has too many members or their metadata is malformed.
     pub fn from_classic(
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         name: &str,
         classic: &ClassicPlain,
     ) -> Result<(Self, Vec<GroupRecord>), Failure> {
-        let refuse = |why: &str| {
+        let reject = |reason: &str| {
             failure(
                 ErrorCode::GroupIdNotFound,
                 format!(
-                    "classic group `{name}` cannot be upgraded to the consumer protocol: {why}"
+                    "classic group `{name}` cannot be upgraded to the consumer protocol: {reason}"
                 ),
             )
         };
-        if !moment.settings.migration.allows_upgrade() {
-            return Err(refuse("group.consumer.migration.policy forbids it"));
+        if !context.settings.migration.allows_upgrade() {
+            return Err(reject("group.consumer.migration.policy forbids it"));
         }
-        if classic.members.len() > moment.settings.consumer_max_size as usize {
-            return Err(refuse("it has more members than group.consumer.max.size"));
+        if classic.members.len() > context.settings.consumer_max_size as usize {
+            return Err(reject("it has more members than group.consumer.max.size"));
         }
         let mut group = Self::new(name);
         // 0 is not a valid member epoch. A group at generation 0 has not issued a generation to any
@@ -93,8 +93,8 @@ impl ConsumerGroup {
         let generation = classic.generation.max(1);
         for member in &classic.members {
             group
-                .take_classic(moment, generation, member)
-                .map_err(|error| refuse(&error.to_string()))?;
+                .take_classic(context, generation, member)
+                .map_err(|error| reject(&error.to_string()))?;
         }
         // The hash is unknown until the next change of topics or members computes it.
         group.replay(&GroupRecord::ConsumerGroup {
@@ -105,7 +105,7 @@ impl ConsumerGroup {
             }),
         });
         group.replay(&group.target_epoch_record(generation));
-        group.started(moment);
+        group.started(context);
         let records = group.records();
         Ok((group, records))
     }
@@ -113,18 +113,18 @@ impl ConsumerGroup {
     /// Returns whether the group must be downgraded: only classic members remain, and the settings
     /// allow it. Call this after every membership change.
     #[must_use]
-    pub fn should_downgrade(&self, moment: &Moment<'_>) -> bool {
+    pub fn should_downgrade(&self, context: &RequestContext<'_>) -> bool {
         !self.members.is_empty()
             && self.members.values().all(super::Member::is_classic)
-            && self.members.len() <= moment.settings.max_size as usize
-            && moment.settings.migration.allows_downgrade()
+            && self.members.len() <= context.settings.max_size as usize
+            && context.settings.migration.allows_downgrade()
     }
 
     /// Returns the group as a classic group, which must rebalance, and the tombstones for this
     /// group. Each member keeps its current assignment, never a partition that another may still
     /// own.
     #[must_use]
-    pub fn to_classic(&self, moment: &Moment<'_>) -> (ClassicPlain, Vec<GroupRecord>) {
+    pub fn to_classic(&self, context: &RequestContext<'_>) -> (ClassicPlain, Vec<GroupRecord>) {
         let members = self.members.iter().filter_map(|(id, member)| {
             let details = &member.details;
             let classic = details.classic.as_ref()?;
@@ -135,7 +135,7 @@ impl ConsumerGroup {
                 rebalance_timeout_ms: details.rebalance_timeout_ms,
                 session_timeout_ms: classic.session_timeout_ms,
                 protocols: classic.protocols.clone(),
-                assignment: assignment_blob(member, moment.topics),
+                assignment: assignment_blob(member, context.topics),
             })
         });
         let plain = ClassicPlain {
@@ -149,7 +149,7 @@ impl ConsumerGroup {
 
     fn take_classic(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         generation: i32,
         member: &ClassicMemberPlain,
     ) -> Result<(), ConsumerProtocolError> {
@@ -157,7 +157,7 @@ impl ConsumerGroup {
         let metadata = metadata.ok_or(ConsumerProtocolError::Malformed)?;
         let subscription = ConsumerProtocolSubscription::decode(metadata)?;
         let assignment = ConsumerProtocolAssignment::decode(&member.assignment)?;
-        let assigned = by_id(&assignment.partitions, moment.topics);
+        let assigned = by_id(&assignment.partitions, context.topics);
         let details = ConsumerMemberValue {
             instance: member.instance.clone(),
             rack: subscription.rack,

@@ -60,7 +60,7 @@ pub const LEAVE_STATIC_EPOCH: i32 = -2;
 
 /// The context in which a request is handled.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment<'a> {
+pub struct RequestContext<'a> {
     /// The current time.
     pub now: Timestamp,
     /// The topic metadata.
@@ -78,7 +78,7 @@ pub struct Outcome {
     pub records: Vec<GroupRecord>,
 }
 
-impl Moment<'_> {
+impl RequestContext<'_> {
     /// Returns the time `ms` milliseconds from now.
     fn after(&self, ms: i64) -> Timestamp {
         Timestamp(self.now.0.saturating_add(ms.max(0)))

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millrace_model::TopicId;
 
 use super::limits::MAX_GROUP_REGEXES;
-use super::{ConsumerGroup, Member, Moment, failure, regex};
+use super::{ConsumerGroup, Member, RequestContext, failure, regex};
 use crate::record::{ConsumerGroupValue, ConsumerMemberValue, RegexValue};
 use crate::{Failure, GroupRecord, TopicsImage};
 
@@ -16,9 +16,9 @@ type Subscription<'a> = (&'a [String], Option<&'a str>);
 impl ConsumerGroup {
     /// Handles created, expanded or deleted topics. If the group is affected, its epoch is bumped
     /// and the next heartbeat recomputes the target. Call this after a replay too.
-    pub fn topics_changed(&mut self, moment: &Moment<'_>) -> Vec<GroupRecord> {
-        self.resolve_again(moment, |expression, _| {
-            regex::resolve(expression, moment.topics)
+    pub fn topics_changed(&mut self, context: &RequestContext<'_>) -> Vec<GroupRecord> {
+        self.refresh_matches(context, |expression, _| {
+            regex::resolve(expression, context.topics)
         })
     }
 
@@ -26,18 +26,18 @@ impl ConsumerGroup {
     /// must include every topic created since the previous call.
     pub(crate) fn topics_changed_by(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         new: &[&String],
     ) -> Vec<GroupRecord> {
-        self.resolve_again(moment, |expression, known| {
-            regex::update(expression, known, new, moment.topics)
+        self.refresh_matches(context, |expression, known| {
+            regex::update(expression, known, new, context.topics)
         })
     }
 
     /// `resolve` receives each expression with the topics that it has matched so far.
-    fn resolve_again(
+    fn refresh_matches(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         resolve: impl Fn(&str, &[String]) -> Result<Vec<String>, Failure>,
     ) -> Vec<GroupRecord> {
         let mut records = Vec::new();
@@ -46,11 +46,12 @@ impl ConsumerGroup {
             // The expression compiled when it was subscribed to. If a later broker version rejects
             // it, it keeps its previous matches.
             if let Ok(topics) = resolve(&expression, &self.regexes[&expression].topics) {
-                self.write_regex(moment, expression, topics, &mut records);
+                self.write_regex(context, expression, topics, &mut records);
             }
         }
-        if !self.members.is_empty() && self.subscription_hash(moment.topics) != self.metadata_hash {
-            self.raise_epoch(moment.topics, &mut records);
+        if !self.members.is_empty() && self.subscription_hash(context.topics) != self.metadata_hash
+        {
+            self.raise_epoch(context.topics, &mut records);
         }
         records
     }
@@ -88,7 +89,7 @@ impl ConsumerGroup {
     pub(super) fn resolve_new(
         &self,
         details: &ConsumerMemberValue,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
     ) -> Result<Option<Vec<String>>, Failure> {
         let Some(expression) = &details.subscribed_regex else {
             return Ok(None);
@@ -104,13 +105,13 @@ impl ConsumerGroup {
                 ),
             ));
         }
-        regex::resolve(expression, moment.topics).map(Some)
+        regex::resolve(expression, context.topics).map(Some)
     }
 
     /// Writes an expression's matching topics if they changed.
     pub(super) fn write_regex(
         &mut self,
-        moment: &Moment<'_>,
+        context: &RequestContext<'_>,
         expression: String,
         topics: Vec<String>,
         records: &mut Vec<GroupRecord>,
@@ -124,7 +125,7 @@ impl ConsumerGroup {
                 value: Some(RegexValue {
                     topics,
                     version: 0,
-                    timestamp: moment.now,
+                    timestamp: context.now,
                 }),
             };
             self.write(records, resolved);

@@ -1,7 +1,7 @@
 //! Computes the target assignment for a group epoch.
 
 use super::assignor::{MemberSpec, Spec, assign};
-use super::{ConsumerGroup, Member, Moment};
+use super::{ConsumerGroup, Member, RequestContext};
 use crate::{AssignorName, GroupRecord, GroupSettings, TopicsImage};
 
 /// From this many members on, a group collects changes between two assignments. Otherwise a group
@@ -14,16 +14,20 @@ const MAX_INTERVAL_MS: usize = 1_000;
 
 impl ConsumerGroup {
     /// Computes the target assignment if it is behind the group epoch.
-    pub(super) fn retarget(&mut self, moment: &Moment<'_>, records: &mut Vec<GroupRecord>) {
+    pub(super) fn retarget(
+        &mut self,
+        context: &RequestContext<'_>,
+        records: &mut Vec<GroupRecord>,
+    ) {
         if self.epoch <= self.target_epoch {
             return;
         }
         if self.members.len() >= LARGE_GROUP {
             let interval = MAX_INTERVAL_MS.min(self.members.len() * INTERVAL_PER_MEMBER_MS);
-            self.next_assignment_at = moment.after(interval as i64);
+            self.next_assignment_at = context.after(interval as i64);
         }
-        let spec = self.spec(moment.topics);
-        for (member, target) in assign(self.assignor(moment.settings), &spec) {
+        let spec = self.spec(context.topics);
+        for (member, target) in assign(self.assignor(context.settings), &spec) {
             if self.targets.get(&member) != Some(&target) {
                 let targeted = self.target_record(&member, &target);
                 self.write(records, targeted);

@@ -84,12 +84,15 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         if let Err(failure) = self.find_or_create_share_group(name, &request) {
-            return self
-                .answers
-                .answer(name, ticket, Response::Failed(failure), effects);
+            return self.responses.respond_when_durable(
+                name,
+                ticket,
+                Response::Failed(failure),
+                effects,
+            );
         }
         self.share_step(now, name, effects, |group, context| {
-            let refuse = |code| Err(failure(code, "the id belongs to a share group"));
+            let reject = |code| Err(failure(code, "the id belongs to a share group"));
             let result = match request {
                 Request::ShareHeartbeat(heartbeat) => {
                     group.heartbeat(context, client, heartbeat).map(Some)
@@ -100,15 +103,15 @@ impl Coordinator {
                     only: None | Some(GroupType::Share),
                     ..
                 } => Ok(Some(Response::Described(group.describe(context, name)))),
-                Request::Join(_) => refuse(ErrorCode::InconsistentGroupProtocol),
+                Request::Join(_) => reject(ErrorCode::InconsistentGroupProtocol),
                 Request::Sync(_) | Request::Heartbeat(_) | Request::Leave(_) => {
-                    refuse(ErrorCode::UnknownMemberId)
+                    reject(ErrorCode::UnknownMemberId)
                 }
-                _ => refuse(ErrorCode::GroupIdNotFound),
+                _ => reject(ErrorCode::GroupIdNotFound),
             };
             let response = result.unwrap_or_else(|failure| Some(Response::Failed(failure)));
             context
-                .answers
+                .responses
                 .extend(response.map(|response| (ticket, response)));
         });
     }
@@ -158,12 +161,12 @@ impl Coordinator {
             placement: &*self.share.placement,
             state_epoch: self.share.state_epoch,
             records: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         step(group, &mut context);
         let starts_sending = group.finish_step(&mut context);
         let ShareContext {
-            records, answers, ..
+            records, responses, ..
         } = context;
         match group.next_deadline() {
             Some(due) => self.deadlines.set(name.to_owned(), due),
@@ -174,8 +177,9 @@ impl Coordinator {
         }
         self.share.state_epoch += u64::from(!records.is_empty());
         self.append_share_records(name, &records, effects);
-        for (ticket, response) in answers {
-            self.answers.answer(name, ticket, response, effects);
+        for (ticket, response) in responses {
+            self.responses
+                .respond_when_durable(name, ticket, response, effects);
         }
         if starts_sending {
             effects.push(Effect::SendShareChanges {
@@ -197,7 +201,8 @@ impl Coordinator {
                 len += record.key.len() + record.value.as_deref().map_or(0, <[u8]>::len);
                 batch.push(record);
             }
-            self.answers.append(name, LogBatch::Records(batch), effects);
+            self.responses
+                .append(name, LogBatch::Records(batch), effects);
         }
     }
 

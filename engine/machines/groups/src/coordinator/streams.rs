@@ -27,7 +27,7 @@ impl Coordinator {
         }
         self.context(now, &name, effects, |group, context| {
             let response = heartbeat(&mut group.members, context, client, request).map(Box::new);
-            context.answer(
+            context.respond_when_durable(
                 ticket,
                 response.map_or_else(Response::Failed, Response::StreamsHeartbeat),
             );
@@ -44,7 +44,8 @@ impl Coordinator {
             Some(Members::Streams(group)) => Response::StreamsDescribed(group.describe_tasks()),
             _ => Response::Failed(wrong_group_type()),
         };
-        self.answers.answer(name, ticket, response, effects);
+        self.responses
+            .respond_when_durable(name, ticket, response, effects);
     }
 }
 

@@ -56,8 +56,8 @@ impl Coordinator {
         }
         self.context(now, &name, effects, |group, context| {
             match group.commit_in_transaction(context, request) {
-                Ok(results) => context.answer(ticket, Response::Committed(results)),
-                Err(failure) => context.answer(ticket, Response::Failed(failure)),
+                Ok(results) => context.respond_when_durable(ticket, Response::Committed(results)),
+                Err(failure) => context.respond_when_durable(ticket, Response::Failed(failure)),
             }
         });
     }
@@ -72,7 +72,8 @@ impl Coordinator {
     ) {
         let groups = self.end_in_groups(&marker);
         let marker = LogBatch::Marker(marker, flow);
-        self.answers.append_marker(groups, marker, ticket, effects);
+        self.responses
+            .append_marker(groups, marker, ticket, effects);
     }
 
     /// Returns the pending offsets of all groups as batches. Of two offsets for one partition, the
@@ -129,19 +130,19 @@ mod tests {
             request,
         };
         let mut inputs = vec![request_input];
-        let mut answer = None;
+        let mut reply = None;
         while let Some(input) = inputs.pop() {
             let mut effects = Vec::new();
             coordinator.handle(Timestamp(0), input, &mut effects);
             for effect in effects {
                 match effect {
                     Effect::Append { write, .. } => inputs.push(Input::Written(write)),
-                    Effect::Respond { response, .. } => answer = Some(response),
+                    Effect::Respond { response, .. } => reply = Some(response),
                     Effect::WakeAt(_) | Effect::SendShareChanges { .. } => {}
                 }
             }
         }
-        answer.expect("everything is written")
+        reply.expect("everything is written")
     }
 
     fn stage(coordinator: &mut Coordinator, group: &str, producer: i64) -> Response {
@@ -186,11 +187,11 @@ mod tests {
     fn producers_of_one_partition_are_limited_until_their_transactions_end() {
         let mut coordinator = loaded();
         let taken = Response::Committed(vec![ErrorCode::None]);
-        let refused = Response::Committed(vec![ErrorCode::CoordinatorNotAvailable]);
+        let rejected = Response::Committed(vec![ErrorCode::CoordinatorNotAvailable]);
         for producer in 0..1_000 {
             assert_eq!(stage(&mut coordinator, "g", producer), taken);
         }
-        assert_eq!(stage(&mut coordinator, "g", 1_000), refused);
+        assert_eq!(stage(&mut coordinator, "g", 1_000), rejected);
         assert_eq!(stage(&mut coordinator, "g", 0), taken);
         let marker = TransactionMarker {
             producer: ProducerId(7),

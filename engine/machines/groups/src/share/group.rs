@@ -27,7 +27,7 @@ pub(crate) struct ShareContext<'a> {
     /// The state epoch of the changes made in this step.
     pub(crate) state_epoch: u64,
     pub(crate) records: Vec<ShareRecord>,
-    pub(crate) answers: Vec<(Ticket, Response)>,
+    pub(crate) responses: Vec<(Ticket, Response)>,
 }
 
 /// A share group. Its durable fields change only in [`ShareGroup::replay`].

@@ -133,7 +133,7 @@ impl ShareGroup {
             } else {
                 return true;
             };
-            context.answers.push((waiter.ticket, response));
+            context.responses.push((waiter.ticket, response));
             false
         });
         let starts = !self.pending.is_empty() && self.sending_since.is_none();

@@ -88,8 +88,8 @@ impl Member {
         let in_process = ownership.by_process.get(&self.metadata.process);
         let is_free =
             |task: &Task| own.contains(task) || in_process.is_none_or(|it| !it.contains(task));
-        let wanted = self.target.without(&next.assigned);
-        for task in wanted.active.into_iter().filter(is_free) {
+        let desired = self.target.without(&next.assigned);
+        for task in desired.active.into_iter().filter(is_free) {
             if self.current.active_since.contains_key(&task) || !ownership.active.contains(&task) {
                 next.active_since.insert(task.clone(), epoch);
                 next.assigned.active.insert(task);
@@ -97,7 +97,7 @@ impl Member {
         }
         next.assigned
             .standby
-            .extend(wanted.standby.into_iter().filter(is_free));
+            .extend(desired.standby.into_iter().filter(is_free));
         if next.assigned != self.target {
             next.state = MemberState::UnreleasedPartitions;
         }

@@ -36,13 +36,13 @@ pub(crate) fn replayed<'a>(
     coordinator
 }
 
-/// Splits a checkpoint into batches of at most `most` records.
-pub(crate) fn parts(checkpoint: Vec<LogBatch>, most: usize) -> Vec<LogBatch> {
+/// Splits a checkpoint into batches of at most `max` records.
+pub(crate) fn parts(checkpoint: Vec<LogBatch>, max: usize) -> Vec<LogBatch> {
     let mut parts = Vec::new();
     for batch in checkpoint {
         match batch {
             LogBatch::Records(records) => {
-                let chunks = records.chunks(most);
+                let chunks = records.chunks(max);
                 parts.extend(chunks.map(|records| LogBatch::Records(records.to_vec())));
             }
             LogBatch::InTransaction {
@@ -50,7 +50,7 @@ pub(crate) fn parts(checkpoint: Vec<LogBatch>, most: usize) -> Vec<LogBatch> {
                 epoch,
                 records,
             } => {
-                let chunks = records.chunks(most);
+                let chunks = records.chunks(max);
                 parts.extend(chunks.map(|records| LogBatch::InTransaction {
                     producer,
                     epoch,

@@ -218,18 +218,18 @@ impl Rig {
     }
 
     fn feed(&mut self, input: Input) -> Option<Response> {
-        let (mut effects, mut answer) = (Vec::new(), None);
+        let (mut effects, mut reply) = (Vec::new(), None);
         self.coordinator.handle(self.now, input, &mut effects);
         for effect in effects {
             if let Effect::Append { write, batch } = effect {
                 if let LogBatch::Records(records) = batch {
                     self.log.extend(records);
                 }
-                answer = self.feed(Input::Written(write));
+                reply = self.feed(Input::Written(write));
             } else if let Effect::Respond { response, .. } = effect {
-                answer = Some(response);
+                reply = Some(response);
             }
         }
-        answer
+        reply
     }
 }

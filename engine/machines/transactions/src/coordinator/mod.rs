@@ -1,10 +1,10 @@
 //! The coordinator state machine. It routes inputs to transactional ids, and their results to the
 //! log, the partition leaders and the clients.
 //!
-//! `requests` handles requests, `endings` completes decided transactions, and `overdue` handles
+//! `requests` handles requests, `completion` completes decided transactions, and `overdue` handles
 //! timeouts and expiry.
 
-mod endings;
+mod completion;
 mod overdue;
 mod requests;
 
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use millrace_model::coordinator::{Record, RecordError, Ticket, WriteId, code_of_failed_write};
 use millrace_model::{ErrorCode, LeaderEpoch, Timestamp};
 
-use crate::answers::TransactionAnswers;
 use crate::held::HeldRequests;
 use crate::markers::Markers;
 use crate::planted::{Planted, is_planted};
 use crate::producer::ProducerIds;
+use crate::responses::TransactionResponses;
 use crate::timers::Timers;
 use crate::transaction::Transaction;
 use crate::{Effect, Input, Leaders, Response, TransactionRecord, TransactionSettings};
@@ -33,7 +33,7 @@ pub struct Coordinator {
     epoch: LeaderEpoch,
     transactions: BTreeMap<String, Transaction>,
     ids: ProducerIds,
-    answers: TransactionAnswers,
+    responses: TransactionResponses,
     markers: Markers,
     held: HeldRequests,
     timers: Timers,
@@ -61,7 +61,7 @@ impl Coordinator {
             epoch,
             transactions: BTreeMap::new(),
             ids: ProducerIds::default(),
-            answers: TransactionAnswers::default(),
+            responses: TransactionResponses::default(),
             markers: Markers::default(),
             held: HeldRequests::default(),
             timers: Timers::default(),
@@ -148,7 +148,7 @@ impl Coordinator {
         );
         match input {
             Input::Request { ticket, request } => {
-                self.answers.open(ticket);
+                self.responses.open(ticket);
                 match request.check(&self.settings) {
                     Ok(()) => self.serve(now, ticket, request, Waiting::MayWait, effects),
                     Err(code) => self.fail(None, ticket, code, effects),
@@ -156,20 +156,20 @@ impl Coordinator {
             }
             Input::Withdrawn(ticket) => {
                 self.held.withdraw(ticket);
-                self.answers.withdraw(ticket);
+                self.responses.withdraw(ticket);
             }
             Input::Written(write) => {
-                for (id, write) in self.answers.written(write, effects) {
+                for (id, write) in self.responses.written(write, effects) {
                     self.written(now, &id, write, effects);
                 }
             }
             Input::WriteFailed(_, code) => {
                 self.phase = Phase::Dead;
-                self.answers.fail_all(code_of_failed_write(code), effects);
+                self.responses.fail_all(code_of_failed_write(code), effects);
                 return;
             }
             Input::MarkerAnswered { marker, codes } => {
-                self.marker_answered(now, marker, &codes, effects);
+                self.handle_marker_response(now, marker, &codes, effects);
             }
             Input::ProducerIds { first, count } => self.ids.refill(first, count),
             Input::LeadersChanged => self.markers.leaders_changed(),
@@ -197,7 +197,7 @@ impl Coordinator {
     fn write(&mut self, id: &str, effects: &mut Vec<Effect>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             let record = transaction.record(id).encode(self.settings.version);
-            let write = self.answers.append(Some(id), vec![record], effects);
+            let write = self.responses.append(Some(id), vec![record], effects);
             transaction.write = Some(write);
             if is_planted(Planted::MarkerBeforeWritten) && transaction.state().is_ending() {
                 self.markers.need(id, transaction.partitions());
@@ -247,9 +247,16 @@ impl Coordinator {
     }
 
     /// Responds once the id's state is durable.
-    fn answer(&mut self, id: &str, ticket: Ticket, response: Response, effects: &mut Vec<Effect>) {
+    fn respond_when_durable(
+        &mut self,
+        id: &str,
+        ticket: Ticket,
+        response: Response,
+        effects: &mut Vec<Effect>,
+    ) {
         let write = self.transactions.get(id).and_then(|known| known.write);
-        self.answers.answer(write, ticket, response, effects);
+        self.responses
+            .respond_when_durable(write, ticket, response, effects);
     }
 
     /// Fails a request. A retriable error promises nothing, so it does not wait for a write.
@@ -262,7 +269,7 @@ impl Coordinator {
     ) {
         let id = id.filter(|_| !code.is_retriable());
         let write = id.and_then(|id| self.transactions.get(id)?.write);
-        self.answers
-            .answer(write, ticket, Response::Failed(code), effects);
+        self.responses
+            .respond_when_durable(write, ticket, Response::Failed(code), effects);
     }
 }

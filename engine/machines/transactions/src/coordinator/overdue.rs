@@ -3,7 +3,7 @@
 use millrace_model::Timestamp;
 
 use super::Coordinator;
-use crate::record::most_bytes;
+use crate::record::max_bytes;
 use crate::{Effect, Partitions, TransactionRecord};
 
 /// Maximum tombstones per write.
@@ -42,12 +42,12 @@ impl Coordinator {
         let mut bytes = 0;
         for transactional_id in expired {
             self.transactions.remove(&transactional_id);
-            let more = most_bytes(&transactional_id, &Partitions::EMPTY);
+            let more = max_bytes(&transactional_id, &Partitions::EMPTY);
             let is_full = tombstones.len() == MAX_TOMBSTONES_PER_WRITE
                 || bytes + more > self.settings.max_write_bytes;
             if is_full && !tombstones.is_empty() {
                 let full = std::mem::take(&mut tombstones);
-                self.answers.append(None, full, effects);
+                self.responses.append(None, full, effects);
                 bytes = 0;
             }
             bytes += more;
@@ -58,7 +58,7 @@ impl Coordinator {
             tombstones.push(record.encode(self.settings.version));
         }
         if !tombstones.is_empty() {
-            self.answers.append(None, tombstones, effects);
+            self.responses.append(None, tombstones, effects);
         }
     }
 }

@@ -4,7 +4,7 @@ use millrace_model::coordinator::{Ticket, code_of_failed_write};
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::Coordinator;
-use crate::record::most_bytes;
+use crate::record::max_bytes;
 use crate::timers::after;
 use crate::transaction::{Ended, Initialized, Transaction};
 use crate::{
@@ -40,7 +40,7 @@ impl Coordinator {
             Request::End(end) => self.end(now, ticket, &end, effects),
             Request::List(filter) => {
                 let response = Response::Listed(self.list(now, &filter));
-                self.answers.answer_after_all(ticket, response, effects);
+                self.responses.respond_after_all(ticket, response, effects);
             }
             Request::Describe { transactional_id } => {
                 self.describe(ticket, &transactional_id, effects);
@@ -82,7 +82,9 @@ impl Coordinator {
                 Some(id) => Response::Initialized(Producer::first(id)),
                 None => Response::Failed(ErrorCode::CoordinatorLoadInProgress),
             };
-            return self.answers.answer(None, ticket, response, effects);
+            return self
+                .responses
+                .respond_when_durable(None, ticket, response, effects);
         };
         let given = Some(init.producer).filter(|given| *given != Producer::NONE);
         let timeout_ms = u32::try_from(init.timeout_ms).expect("the value was validated");
@@ -94,7 +96,7 @@ impl Coordinator {
         match initialized {
             Ok(Initialized::Granted(producer)) => {
                 self.write(&id, effects);
-                self.answer(&id, ticket, Response::Initialized(producer), effects);
+                self.respond_when_durable(&id, ticket, Response::Initialized(producer), effects);
             }
             Ok(Initialized::Aborts) => {
                 self.write(&id, effects);
@@ -148,7 +150,7 @@ impl Coordinator {
                 if is_changed {
                     self.write(id, effects);
                 }
-                self.answer(id, ticket, Response::Added, effects);
+                self.respond_when_durable(id, ticket, Response::Added, effects);
             }
             Err(code) => self.fail(Some(id), ticket, code, effects),
         }
@@ -160,7 +162,7 @@ impl Coordinator {
         let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
         transaction.check_join(add.producer)?;
         // An upper bound, because some partitions may already be in the transaction.
-        let bytes = most_bytes(id, transaction.partitions()) + most_bytes(id, &add.partitions);
+        let bytes = max_bytes(id, transaction.partitions()) + max_bytes(id, &add.partitions);
         if bytes > self.settings.max_write_bytes {
             return Err(code_of_failed_write(ErrorCode::MessageTooLarge));
         }
@@ -178,7 +180,9 @@ impl Coordinator {
             known.missing(verify.producer, &verify.partitions)
         });
         match missing {
-            Ok(missing) => self.answer(id, ticket, Response::Verified { missing }, effects),
+            Ok(missing) => {
+                self.respond_when_durable(id, ticket, Response::Verified { missing }, effects)
+            }
             Err(code) => self.fail(Some(id), ticket, code, effects),
         }
     }
@@ -202,7 +206,7 @@ impl Coordinator {
                 // only a coordinator that still leads the log knows that this request does not end
                 // that one.
                 self.write(id, effects);
-                self.answer(id, ticket, response, effects);
+                self.respond_when_durable(id, ticket, response, effects);
             }
             Err(code) => self.fail(Some(id), ticket, code, effects),
         }
@@ -227,6 +231,6 @@ impl Coordinator {
             Some(transaction) => Response::Described(transaction.describe(id)),
             None => Response::Failed(ErrorCode::TransactionalIdNotFound),
         };
-        self.answer(id, ticket, response, effects);
+        self.respond_when_durable(id, ticket, response, effects);
     }
 }

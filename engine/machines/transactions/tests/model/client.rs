@@ -47,7 +47,7 @@ pub(crate) enum Outgoing {
 }
 
 /// A response to the producer.
-pub(crate) enum Answer {
+pub(crate) enum ProducerResponse {
     Coordinator(Response),
     Leader(Result<(), ErrorCode>),
 }
@@ -143,32 +143,35 @@ impl Client {
         }
     }
 
-    pub(crate) fn answered(&mut self, answer: Answer, ledger: &mut Ledger) {
+    pub(crate) fn handle_response(&mut self, response: ProducerResponse, ledger: &mut Ledger) {
         self.waits = false;
-        let code = match &answer {
-            Answer::Coordinator(Response::Failed(code)) | Answer::Leader(Err(code)) => *code,
+        let code = match &response {
+            ProducerResponse::Coordinator(Response::Failed(code))
+            | ProducerResponse::Leader(Err(code)) => *code,
             _ => ErrorCode::None,
         };
         if code.is_retriable() {
             return;
         }
-        match (&mut self.step, answer) {
-            (Step::Init, Answer::Coordinator(Response::Initialized(producer))) => {
+        match (&mut self.step, response) {
+            (Step::Init, ProducerResponse::Coordinator(Response::Initialized(producer))) => {
                 self.take(producer, ledger);
                 self.step = Step::Begin;
             }
-            (Step::Write { is_added, .. }, Answer::Coordinator(Response::Added)) => {
+            (Step::Write { is_added, .. }, ProducerResponse::Coordinator(Response::Added)) => {
                 *is_added = true;
             }
-            (Step::Write { left, is_added }, Answer::Leader(Ok(()))) => {
+            (Step::Write { left, is_added }, ProducerResponse::Leader(Ok(()))) => {
                 ledger.written(self.label);
                 self.label.1 += 1;
                 left.pop();
                 *is_added = false;
             }
             // A rejected write aborts the whole transaction.
-            (Step::Write { .. }, Answer::Leader(Err(_))) => self.step = Step::End(Outcome::Abort),
-            (Step::End(outcome), Answer::Coordinator(Response::Ended(next))) => {
+            (Step::Write { .. }, ProducerResponse::Leader(Err(_))) => {
+                self.step = Step::End(Outcome::Abort)
+            }
+            (Step::End(outcome), ProducerResponse::Coordinator(Response::Ended(next))) => {
                 if *outcome == Outcome::Commit {
                     ledger.committed(self.label.0);
                 }
@@ -180,7 +183,7 @@ impl Client {
             (step, _) => {
                 assert_ne!(code, ErrorCode::None, "it is answered as it has asked");
                 if matches!(step, Step::End(Outcome::Commit)) {
-                    ledger.refused(self.label.0);
+                    ledger.rejected(self.label.0);
                 }
                 self.step = Step::Over;
             }

@@ -7,7 +7,7 @@ use millrace_transactions::{
     Coordinator, Effect, Input, Leader, Record, Request, Response, Ticket, WriteId,
 };
 
-use super::client::Answer;
+use super::client::ProducerResponse;
 use super::world::{BROKERS, Event, Requester, World};
 
 /// One coordinator instance, from its load until none of its messages is in flight.
@@ -48,19 +48,19 @@ impl World {
             }
             None => {
                 let moved = Response::Failed(ErrorCode::NotCoordinator);
-                return self.send(Event::Answer(incarnation, requester, moved));
+                return self.send(Event::Response(incarnation, requester, moved));
             }
         }
-        self.give(incarnation, Input::Request { ticket, request });
+        self.handle_input(incarnation, Input::Request { ticket, request });
     }
 
-    pub(super) fn answer(&mut self, incarnation: u64, requester: Requester, response: Response) {
+    pub(super) fn respond(&mut self, incarnation: u64, requester: Requester, response: Response) {
         match requester {
             Requester::Client { at, attempt } => {
                 self.trace.push(format!("{} {at}: {response:?}", self.now));
                 let last_coordinator = &mut self.clients[at].last_coordinator;
                 *last_coordinator = incarnation.max(*last_coordinator);
-                self.send_response(at, attempt, Answer::Coordinator(response));
+                self.send_response(at, attempt, ProducerResponse::Coordinator(response));
             }
             Requester::Leader {
                 partition,
@@ -123,9 +123,9 @@ impl World {
             self.log.extend(records);
         } else if incarnation.durable.is_none_or(|last| write > last) {
             let code = ErrorCode::NotLeaderOrFollower;
-            return self.give(number, Input::WriteFailed(write, code));
+            return self.handle_input(number, Input::WriteFailed(write, code));
         }
-        self.give(number, Input::Written(write));
+        self.handle_input(number, Input::Written(write));
     }
 
     /// Fails over to another broker. Some writes in flight become durable.
@@ -148,7 +148,7 @@ impl World {
             return;
         };
         let epoch = incarnation.epoch;
-        self.give(
+        self.handle_input(
             number,
             Input::WriteFailed(write, ErrorCode::NotEnoughReplicas),
         );
@@ -180,10 +180,10 @@ impl World {
             is_dead: false,
         };
         self.incarnations.insert(self.current, incarnation);
-        self.carry_out(self.current, effects);
+        self.execute(self.current, effects);
     }
 
-    pub(super) fn give(&mut self, number: u64, input: Input) {
+    pub(super) fn handle_input(&mut self, number: u64, input: Input) {
         let Some(incarnation) = self
             .incarnations
             .get_mut(&number)
@@ -198,10 +198,10 @@ impl World {
         incarnation
             .coordinator
             .handle(now, &leaders, input, &mut effects);
-        self.carry_out(number, effects);
+        self.execute(number, effects);
     }
 
-    fn carry_out(&mut self, number: u64, effects: Vec<Effect>) {
+    fn execute(&mut self, number: u64, effects: Vec<Effect>) {
         for effect in effects {
             let incarnation = self.incarnations.get_mut(&number).unwrap();
             match effect {
@@ -217,7 +217,7 @@ impl World {
                         .waiting
                         .remove(&ticket)
                         .expect("it is answered once");
-                    self.send(Event::Answer(number, requester, response));
+                    self.send(Event::Response(number, requester, response));
                 }
                 Effect::SendMarkers { to, markers } => {
                     for marker in markers {

@@ -14,7 +14,7 @@ struct Promise {
     /// The number of commit requests sent.
     commits: usize,
     is_committed: bool,
-    is_refused: bool,
+    is_rejected: bool,
 }
 
 #[derive(Default)]
@@ -43,8 +43,8 @@ impl Ledger {
         self.promise(label).is_committed = true;
     }
 
-    pub(crate) fn refused(&mut self, label: u64) {
-        self.promise(label).is_refused = true;
+    pub(crate) fn rejected(&mut self, label: u64) {
+        self.promise(label).is_rejected = true;
     }
 
     /// Records an assigned id and epoch. A retry may return the same pair to the same client.
@@ -56,7 +56,7 @@ impl Ledger {
 
     pub(crate) fn counts(&self) -> (usize, usize) {
         let count = |is: fn(&Promise) -> bool| self.promises.values().filter(|it| is(it)).count();
-        (count(|it| it.is_committed), count(|it| it.is_refused))
+        (count(|it| it.is_committed), count(|it| it.is_rejected))
     }
 
     fn promise(&mut self, label: u64) -> &mut Promise {
@@ -78,7 +78,7 @@ impl Ledger {
                     is_whole,
                     "transaction {label} is lost: {promise:?}, {seen:?}"
                 );
-            } else if promise.commits == 0 || (promise.commits == 1 && promise.is_refused) {
+            } else if promise.commits == 0 || (promise.commits == 1 && promise.is_rejected) {
                 assert_eq!(
                     seen, None,
                     "transaction {label} was not committed: {promise:?}"

@@ -65,17 +65,17 @@ fn no_transaction_is_torn_or_left_open() {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..seeds()).collect(),
     };
-    let mut refused = 0;
+    let mut rejected = 0;
     for seed in &seeds {
         println!("seed {seed}");
         let seen = run(*seed).0.seen();
         println!("{seen:?}");
         let is_enough = seen.committed > 50 && seen.fail_overs > 5;
         assert!(is_enough, "the run tried too little: {seen:?}");
-        refused += seen.refused;
+        rejected += seen.rejected;
     }
     if seeds.len() > 1 {
-        assert!(refused > 0, "no commit was ever refused");
+        assert!(rejected > 0, "no commit was ever refused");
     }
 }
 

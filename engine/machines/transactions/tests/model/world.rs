@@ -8,7 +8,7 @@ use millrace_transactions::{
     TransactionVersion, WriteId,
 };
 
-use super::client::{Answer, Client, Outgoing, TIMEOUT_MS, TOPIC};
+use super::client::{Client, Outgoing, ProducerResponse, TIMEOUT_MS, TOPIC};
 use super::incarnations::Incarnation;
 use super::ledger::{Ledger, check_epochs};
 use super::partition::{Batch, Partition, WriteStart};
@@ -46,7 +46,7 @@ pub(super) enum Event {
         attempt: u64,
     },
     Request(u64, Requester, Request),
-    Answer(u64, Requester, Response),
+    Response(u64, Requester, Response),
     Produce {
         partition: u32,
         batch: Batch,
@@ -68,9 +68,9 @@ pub(super) enum Event {
 
 /// Event counts, which let a test check its coverage.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct EventCounts {
     pub(crate) committed: usize,
-    pub(crate) refused: usize,
+    pub(crate) rejected: usize,
     pub(crate) fail_overs: u64,
 }
 
@@ -125,11 +125,11 @@ impl World {
         world
     }
 
-    pub(crate) fn seen(&self) -> Seen {
-        let (committed, refused) = self.ledger.counts();
-        Seen {
+    pub(crate) fn seen(&self) -> EventCounts {
+        let (committed, rejected) = self.ledger.counts();
+        EventCounts {
             committed,
-            refused,
+            rejected,
             fail_overs: self.current,
         }
     }
@@ -156,7 +156,7 @@ impl World {
     pub(crate) fn converge(&mut self) {
         self.is_fault_free = true;
         self.leaderless.clear();
-        self.give(self.current, Input::LeadersChanged);
+        self.handle_input(self.current, Input::LeadersChanged);
         self.clients.iter_mut().for_each(|it| it.is_stopping = true);
         let end = self.now + CONVERGENCE_MS;
         while let Some(entry) = self
@@ -189,8 +189,8 @@ impl World {
             Event::Request(incarnation, requester, request) => {
                 self.submit(incarnation, requester, request)
             }
-            Event::Answer(incarnation, requester, response) => {
-                self.answer(incarnation, requester, response)
+            Event::Response(incarnation, requester, response) => {
+                self.respond(incarnation, requester, response)
             }
             Event::Produce {
                 partition,
@@ -206,20 +206,20 @@ impl World {
                 at,
                 attempt,
                 result,
-            } => self.send_response(at, attempt, Answer::Leader(result)),
+            } => self.send_response(at, attempt, ProducerResponse::Leader(result)),
             Event::Written(incarnation, write) => self.written(incarnation, write),
             Event::Mark(incarnation, broker, marker) => self.mark(incarnation, broker, &marker),
             Event::Marked(incarnation, marker, codes) => {
-                self.give(incarnation, Input::MarkerAnswered { marker, codes });
+                self.handle_input(incarnation, Input::MarkerAnswered { marker, codes });
             }
             Event::Lead(partition) => {
                 self.leaderless.remove(&partition);
-                self.give(self.current, Input::LeadersChanged);
+                self.handle_input(self.current, Input::LeadersChanged);
             }
             Event::ProducerIds(incarnation) => {
                 let first = ProducerId(self.next_ids);
                 self.next_ids += 1_000;
-                self.give(
+                self.handle_input(
                     incarnation,
                     Input::ProducerIds {
                         first,
@@ -227,7 +227,7 @@ impl World {
                     },
                 );
             }
-            Event::Tick(incarnation) => self.give(incarnation, Input::Tick),
+            Event::Tick(incarnation) => self.handle_input(incarnation, Input::Tick),
         }
     }
 
@@ -295,10 +295,10 @@ impl World {
         client.flow == Flow::Tv2 || (client.waits && client.attempt == attempt)
     }
 
-    pub(super) fn send_response(&mut self, at: usize, attempt: u64, answer: Answer) {
+    pub(super) fn send_response(&mut self, at: usize, attempt: u64, response: ProducerResponse) {
         let client = &mut self.clients[at];
         if client.waits && client.attempt == attempt {
-            client.answered(answer, &mut self.ledger);
+            client.handle_response(response, &mut self.ledger);
             self.later(1..30, Event::Act(at));
         }
     }
@@ -374,7 +374,7 @@ impl World {
         let partition = self.random.u32(..PARTITIONS);
         self.leaderless.insert(partition);
         self.later(20..500, Event::Lead(partition));
-        self.give(self.current, Input::LeadersChanged);
+        self.handle_input(self.current, Input::LeadersChanged);
     }
 
     // The network.

@@ -32,7 +32,7 @@ pub(crate) struct Shell {
     next_id: i64,
     wake_at: Option<i64>,
     next_ticket: u64,
-    pub(crate) answers: BTreeMap<Ticket, Response>,
+    pub(crate) responses: BTreeMap<Ticket, Response>,
     is_dead: bool,
     pub(crate) trace: Vec<String>,
 }
@@ -72,7 +72,7 @@ impl Shell {
             next_id: 4_000,
             wake_at: None,
             next_ticket: 0,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             is_dead: false,
             trace: Vec::new(),
         };
@@ -106,18 +106,18 @@ impl Shell {
     /// Sends a request and returns its response, which must be immediate.
     pub(crate) fn call(&mut self, request: Request) -> Response {
         let ticket = self.submit(request);
-        let answer = self.answers.remove(&ticket);
-        answer.expect("it is answered at once")
+        let response = self.responses.remove(&ticket);
+        response.expect("it is answered at once")
     }
 
     pub(crate) fn submit(&mut self, request: Request) -> Ticket {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
-        self.give(Input::Request { ticket, request });
+        self.handle_input(Input::Request { ticket, request });
         ticket
     }
 
-    pub(crate) fn give(&mut self, input: Input) {
+    pub(crate) fn handle_input(&mut self, input: Input) {
         if matches!(input, Input::WriteFailed(..)) {
             self.is_dead = true;
         }
@@ -125,7 +125,7 @@ impl Shell {
         let now = Timestamp(self.now);
         self.coordinator
             .handle(now, &self.leaders, input, &mut effects);
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
     /// Advances time and runs each event when it is due.
@@ -134,7 +134,7 @@ impl Shell {
         while let Some(at) = self.wake_at.filter(|at| *at <= end) {
             self.now = self.now.max(at);
             self.wake_at = None;
-            self.give(Input::Tick);
+            self.handle_input(Input::Tick);
         }
         self.now = end;
     }
@@ -142,20 +142,20 @@ impl Shell {
     /// Marks this write and all earlier ones as durable.
     pub(crate) fn written(&mut self, write: WriteId) {
         self.make_durable(write);
-        self.give(Input::Written(write));
+        self.handle_input(Input::Written(write));
     }
 
     /// Responds with `code` for each partition of every marker in flight.
-    pub(crate) fn answer_markers(&mut self, code: ErrorCode) {
+    pub(crate) fn respond_to_markers(&mut self, code: ErrorCode) {
         for marker in std::mem::take(&mut self.markers) {
             let codes = marker.partitions.iter().map(|_| code).collect();
-            self.give_marker(marker.id, codes);
+            self.handle_marker(marker.id, codes);
         }
     }
 
-    pub(crate) fn give_marker(&mut self, marker: MarkerId, codes: Vec<ErrorCode>) {
+    pub(crate) fn handle_marker(&mut self, marker: MarkerId, codes: Vec<ErrorCode>) {
         self.markers.retain(|waiting| waiting.id != marker);
-        self.give(Input::MarkerAnswered { marker, codes });
+        self.handle_input(Input::MarkerAnswered { marker, codes });
     }
 
     /// Fails over to a coordinator that has only the durable log.
@@ -199,10 +199,10 @@ impl Shell {
         let mut effects = Vec::new();
         let now = Timestamp(self.now);
         self.coordinator.loaded(now, &self.leaders, &mut effects);
-        self.carry_out(effects);
+        self.execute(effects);
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
+    fn execute(&mut self, effects: Vec<Effect>) {
         for effect in &effects {
             self.trace.extend(show::effect(effect));
         }
@@ -217,7 +217,7 @@ impl Shell {
                     }
                 }
                 Effect::Respond { ticket, response } => {
-                    let before = self.answers.insert(ticket, response);
+                    let before = self.responses.insert(ticket, response);
                     assert!(before.is_none(), "a ticket is answered once");
                 }
                 Effect::SendMarkers { markers, .. } if self.holds_markers => {
@@ -237,7 +237,9 @@ impl Shell {
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
             }
         }
-        inputs.into_iter().for_each(|input| self.give(input));
+        inputs
+            .into_iter()
+            .for_each(|input| self.handle_input(input));
     }
 
     fn make_durable(&mut self, write: WriteId) {

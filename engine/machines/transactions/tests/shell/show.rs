@@ -20,8 +20,8 @@ pub(crate) fn effect(effect: &Effect) -> Vec<String> {
         }
         Effect::Respond {
             ticket,
-            response: answer,
-        } => vec![format!("{}: {}", ticket.0, response(answer))],
+            response: reply,
+        } => vec![format!("{}: {}", ticket.0, response(reply))],
         Effect::SendMarkers { to, markers } => {
             let head = format!("markers to {to}");
             let markers = markers.iter().map(marker);

@@ -9,11 +9,11 @@ use millrace_groups::{
     Request, Response,
 };
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
-use super::{GroupMachine, Groups, answer_here};
+use super::{GroupMachine, Groups, handle_locally};
 use crate::coordinator::ShardCoordinators;
 
 /// The committed offsets of a group. This is a stored format.
@@ -58,11 +58,11 @@ pub(crate) fn positions(shard: &Shard) -> Vec<CoordinatorPosition> {
 }
 
 /// Returns the offsets of a coordinator on this shard, ordered by group.
-pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBackup>, Refusal> {
-    let send = |request| answer_here(shard, log, Client::default(), request, None);
+pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBackup>, Rejection> {
+    let send = |request| handle_locally(shard, log, Client::default(), request, None);
     let listed = match send(Request::List).await {
         Response::Listed(listed) => listed,
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for listed in listed {
@@ -70,7 +70,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
             let (group, operation) = (listed.group.clone(), ShareOperation::ListPartitions);
             let logs = match send(Request::Share { group, operation }).await {
                 Response::SharePartitions(logs) => logs,
-                other => return Err(refusal(other)),
+                other => return Err(rejection(other)),
             };
             let topics = BTreeSet::from_iter(logs.iter().map(|log| log.topic));
             groups.push(GroupBackup {
@@ -85,7 +85,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
         let cluster = shard.metadata().cluster().clone();
         let offsets = match send(fetch(&listed.group, None)).await {
             Response::Offsets(offsets) => offsets,
-            other => return Err(refusal(other)),
+            other => return Err(rejection(other)),
         };
         let offsets = pace.filter_map(offsets, |it| {
             let committed = it.committed?;
@@ -109,7 +109,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
 }
 
 /// Commits those offsets that a group of this broker does not have yet.
-pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(), Refusal> {
+pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(), Rejection> {
     let send = |request| Groups::of(shard).call(Client::default(), request);
     let offsets = backup.offsets.into_iter().map(|it| AlterOffsets {
         topic: shard
@@ -136,7 +136,7 @@ pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(),
     .await
     {
         Response::Offsets(present) => present.into_iter().filter(|it| it.committed.is_some()),
-        other => return Err(refusal(other)),
+        other => return Err(rejection(other)),
     };
     let present: BTreeSet<_> = present.map(|it| (it.topic, it.partition)).collect();
     offsets.retain(|it| !present.contains(&(it.topic.clone(), it.partition)));
@@ -154,9 +154,9 @@ pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(),
     match send(Request::Commit(commit)).await {
         Response::Committed(codes) => {
             let failed = codes.into_iter().find(|code| *code != ErrorCode::None);
-            failed.map_or(Ok(()), |code| Err(Refusal::new(code, code.name())))
+            failed.map_or(Ok(()), |code| Err(Rejection::new(code, code.name())))
         }
-        other => Err(refusal(other)),
+        other => Err(rejection(other)),
     }
 }
 
@@ -170,10 +170,10 @@ fn fetch(group: &str, partitions: Option<Vec<(String, Vec<u32>)>>) -> Request {
     })
 }
 
-fn refusal(response: Response) -> Refusal {
+fn rejection(response: Response) -> Rejection {
     let code = match response {
         Response::Failed(failure) => failure.code,
         _ => ErrorCode::UnknownServerError,
     };
-    Refusal::new(code, code.name())
+    Rejection::new(code, code.name())
 }

@@ -29,7 +29,7 @@ use millrace_model::{
     BrokerId, ErrorCode, GROUP_OFFSETS_TOPIC, LeaderEpoch, LogId, Offset, PartitionId, Timestamp,
     TransactionFlow, TransactionMarker,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, NamedKind};
 use millrace_runtime::across;
 use millrace_shard::metrics::Counter;
@@ -38,12 +38,12 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::dynamic::of_groups;
 use millrace_storage::Guard;
 
-use super::answer::Awaited;
 use super::coordinator::Coordinator;
 use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
+use super::response::ResponseFuture;
 use super::topic::{CoordinatorTopic, Layout};
-use super::transactions::{InTransaction, admit, refusal_of as refusal_of_transaction};
-use super::{Coordinators, ShardCoordinators, all_here, code_of};
+use super::transactions::{InTransaction, admit, rejection_of as refusal_of_transaction};
+use super::{Coordinators, ShardCoordinators, all_local, code_of};
 pub(crate) use report::commits;
 pub use report::report;
 use topics_image::Images;
@@ -198,7 +198,7 @@ impl Machine for GroupMachine {
         Err((*ticket, Response::Failed(Failure { code, message })))
     }
 
-    fn carry_out(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, group: String) {
+    fn execute(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, group: String) {
         share::send_changes(shard, coordinator, group);
     }
 
@@ -250,8 +250,8 @@ fn call(
     coordinator: &Rc<Coordinator<GroupMachine>>,
     client: Client,
     request: Request,
-) -> Awaited<GroupMachine> {
-    images(shard).hasten_for(shard, coordinator, &request);
+) -> ResponseFuture<GroupMachine> {
+    images(shard).deliver_queued_images(shard, coordinator, &request);
     coordinator.call(|ticket| Input::Request {
         ticket,
         client,
@@ -273,7 +273,7 @@ pub(super) async fn end_transaction(
     let coordinator = match coordinators.loaded(shard, log).await {
         Ok(coordinator) if coordinator.epoch() != epoch => return ErrorCode::NotLeaderOrFollower,
         Ok(coordinator) => coordinator,
-        Err(refusal) => return refusal.code,
+        Err(rejection) => return rejection.code,
     };
     let end = Request::EndTransaction { marker, flow };
     match call(shard, &coordinator, Client::default(), end).await {
@@ -331,31 +331,31 @@ impl<'a> Groups<'a> {
         {
             return failure;
         }
-        let answer = match group_of(&request) {
+        let response = match group_of(&request) {
             None => return self.list().await,
             Some(group) => self.log_of(group).await,
         };
-        let log = match answer {
+        let log = match response {
             Ok(log) => log,
-            Err(refusal) => return failed(refusal),
+            Err(rejection) => return failed(rejection),
         };
         let owner = self.shard.owner(log);
         if owner == self.shard.id() {
-            return answer_here(self.shard, log, client, request, released).await;
+            return handle_locally(self.shard, log, client, request, released).await;
         }
         // Never carries a message. It disconnects when the requester goes away.
         let (alive, caller_alive) = flume::bounded::<Infallible>(0);
-        let question = async move |owner: Rc<Shard>| {
-            let answer = answer_here(&owner, log, client, request, released);
+        let query = async move |owner: Rc<Shard>| {
+            let response = handle_locally(&owner, log, client, request, released);
             let gone = async {
                 let _ = across(caller_alive.recv_async()).await;
                 moved()
             };
-            or(answer, gone).await
+            or(response, gone).await
         };
-        let answer = self.shard.on(owner, question).await;
+        let response = self.shard.on(owner, query).await;
         drop(alive);
-        answer.unwrap_or_else(failed)
+        response.unwrap_or_else(failed)
     }
 
     /// Commits offsets in a producer's transaction. The first commit must be admitted by the
@@ -368,7 +368,7 @@ impl<'a> Groups<'a> {
     ) -> Response {
         let log = match self.log_of(&commit.commit.group).await {
             Ok(log) => log,
-            Err(refusal) => return failed(refusal),
+            Err(rejection) => return failed(rejection),
         };
         let commit = async move |shard: Rc<Shard>| {
             commit_here(&shard, log, client, transaction, commit).await
@@ -381,11 +381,11 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// No coordinator is currently available.
-    pub async fn coordinator_of(self, group: &str) -> Result<BrokerId, Refusal> {
+    pub async fn coordinator_of(self, group: &str) -> Result<BrokerId, Rejection> {
         let log = self.log_of(group).await?;
         let missing = || {
             let message = "the group coordinator's partition currently has no leader";
-            Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+            Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
         leader.ok_or_else(missing)
@@ -395,12 +395,12 @@ impl<'a> Groups<'a> {
     ///
     /// # Errors
     /// The topic cannot be created.
-    pub async fn partition_of(self, group: &str) -> Result<PartitionId, Refusal> {
+    pub async fn partition_of(self, group: &str) -> Result<PartitionId, Rejection> {
         Ok(self.log_of(group).await?.partition)
     }
 
     /// Returns the log of the group's coordinator, creating the topic if necessary.
-    async fn log_of(self, group: &str) -> Result<LogId, Refusal> {
+    async fn log_of(self, group: &str) -> Result<LogId, Rejection> {
         let topic = GroupMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(group))
     }
@@ -408,11 +408,11 @@ impl<'a> Groups<'a> {
     /// Lists the groups of all coordinators.
     async fn list(self) -> Response {
         let mut groups = Vec::new();
-        let list = async |shard: Rc<Shard>| list_here(&shard).await;
+        let list = async |shard: Rc<Shard>| list_local(&shard).await;
         for listed in self.shard.on_all(list).await {
             match listed.and_then(|listed| listed) {
                 Ok(listed) => groups.extend(listed),
-                Err(refusal) => return failed(refusal),
+                Err(rejection) => return failed(rejection),
             }
         }
         Response::Listed(groups)
@@ -429,7 +429,7 @@ async fn commit_here(
     let coordinators = shard.coordinators::<GroupMachine>();
     let coordinator = match coordinators.loaded(shard, log).await {
         Ok(coordinator) => coordinator,
-        Err(refusal) => return failed(refusal),
+        Err(rejection) => return failed(rejection),
     };
     let partition = coordinator.partition();
     let stamp = partition.log().next_stamp(commit.producer, commit.epoch);
@@ -437,15 +437,15 @@ async fn commit_here(
         Ok(guard) => guard,
         Err(ErrorCode::NotLeaderOrFollower) => return moved(),
         Err(code) => {
-            let refusal = refusal_of_transaction(code);
+            let rejection = refusal_of_transaction(code);
             return Response::Failed(Failure {
                 code,
-                message: Some(refusal.message),
+                message: Some(rejection.message),
             });
         }
     };
     let request = Request::CommitInTransaction(commit);
-    images(shard).hasten_for(shard, &coordinator, &request);
+    images(shard).deliver_queued_images(shard, &coordinator, &request);
     let pending = coordinator.call_in_transaction(guard, |ticket| Input::Request {
         ticket,
         client,
@@ -458,7 +458,7 @@ async fn commit_here(
 struct ReleaseSignal;
 
 /// Handles a request on the shard that owns the log.
-async fn answer_here(
+async fn handle_locally(
     shard: &Rc<Shard>,
     log: LogId,
     client: Client,
@@ -471,7 +471,7 @@ async fn answer_here(
         .await
     {
         Ok(coordinator) => coordinator,
-        Err(refusal) => return failed(refusal),
+        Err(rejection) => return failed(rejection),
     };
     let waits_for_others = matches!(request, Request::Join(_) | Request::Sync(_));
     // A consumer that resumes after a transaction must not get stale offsets, so leadership is
@@ -483,18 +483,18 @@ async fn answer_here(
         _ => None,
     };
     let may_deliver_image = images(shard).has_queued();
-    let mut answer = call(shard, &coordinator, client, request);
+    let mut reply = call(shard, &coordinator, client, request);
     if may_deliver_image {
         // A request that names many groups would otherwise deliver to all coordinators at once.
-        topics_image::let_others_run().await;
+        topics_image::pause_after_delivery().await;
     }
     if let Some(group) = subscribing {
-        let response = answer.await;
+        let response = reply.await;
         Box::pin(share::await_start_offsets(shard, &coordinator, group)).await;
         return response;
     }
     if let Some(released) = released {
-        let result = async { Some((&mut answer).await) };
+        let result = async { Some((&mut reply).await) };
         let release = async {
             match across(released.recv_async()).await {
                 Ok(ReleaseSignal) => None,
@@ -505,37 +505,37 @@ async fn answer_here(
         if let Some(response) = or(result, release).await {
             return response;
         }
-        coordinator.feed(Input::ReleaseHeartbeat(answer.ticket()));
+        coordinator.feed(Input::ReleaseHeartbeat(reply.ticket()));
     }
     if has_to_be_current {
-        let response = answer.await;
+        let response = reply.await;
         return match shard.still_leads(coordinator.partition()).await {
             true => response,
             false => moved(),
         };
     }
     if !waits_for_others {
-        return answer.await;
+        return reply.await;
     }
     let draining = async {
         shard.draining().wait().await;
-        failed(Refusal::new(
+        failed(Rejection::new(
             ErrorCode::NotCoordinator,
             "the broker is shutting down",
         ))
     };
-    or(answer, draining).await
+    or(reply, draining).await
 }
 
 /// Lists the groups of this shard's coordinators.
-async fn list_here(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Refusal> {
+async fn list_local(shard: &Rc<Shard>) -> Result<Vec<ListedGroup>, Rejection> {
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
-    for coordinator in all_here::<GroupMachine>(shard).await? {
+    for coordinator in all_local::<GroupMachine>(shard).await? {
         let durable = call(shard, &coordinator, Client::default(), Request::List);
         let current = coordinator.once_stalled(shard, |machine| Response::Listed(machine.0.list()));
         match or(durable, current).await {
             Response::Listed(listed) => pace.for_each(listed, |it| groups.push(it)).await,
-            Response::Failed(failure) => return Err(refusal_of(failure)),
+            Response::Failed(failure) => return Err(rejection_of(failure)),
             _ => {}
         }
     }
@@ -565,14 +565,14 @@ fn group_of(request: &Request) -> Option<&str> {
     }
 }
 
-fn refusal_of(failure: Failure) -> Refusal {
-    Refusal::new(failure.code, failure.message.unwrap_or_default())
+fn rejection_of(failure: Failure) -> Rejection {
+    Rejection::new(failure.code, failure.message.unwrap_or_default())
 }
 
-fn failed(refusal: Refusal) -> Response {
+fn failed(rejection: Rejection) -> Response {
     Response::Failed(Failure {
-        code: code_of(&refusal),
-        message: Some(refusal.message),
+        code: code_of(&rejection),
+        message: Some(rejection.message),
     })
 }
 

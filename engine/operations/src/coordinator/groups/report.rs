@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use millrace_groups::{Client, FetchOffsets, GroupState, GroupType, Request, Response};
 use millrace_model::{LogId, Offset, PartitionId, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::{GroupMachine, call};
 use crate::coordinator::ShardCoordinators;
@@ -23,11 +23,11 @@ use crate::queues::largest_lags;
 
 /// Maximum committed offsets reported per shard. Ten thousand lines are about a megabyte of text;
 /// beyond that, monitoring tools should use the protocol.
-const MAX_OFFSETS_A_SHARD: usize = 10_000;
+const MAX_OFFSETS_PER_SHARD: usize = 10_000;
 
 /// The groups of one shard's coordinators.
 #[derive(Default)]
-struct GroupsHere {
+struct LocalGroups {
     /// Group and member counts by group type and state.
     states: BTreeMap<(&'static str, &'static str), (u64, u64)>,
     progress: Vec<GroupProgress>,
@@ -36,10 +36,10 @@ struct GroupsHere {
 
 /// Builds the report for all groups of the broker.
 #[boxed]
-pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
+pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
     let mut report = commits(shard).await?;
     find_ends(shard, &mut report.progress).await?;
-    let here = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_A_SHARD).await;
+    let here = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_PER_SHARD).await;
     for lags in shard.on_all(here).await {
         report.share_lags.extend(lags?);
     }
@@ -47,8 +47,8 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
 }
 
 /// Builds the report without the high watermarks.
-pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> {
-    let mut all = GroupsHere::default();
+pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
+    let mut all = LocalGroups::default();
     let here = async |shard: Rc<Shard>| groups_here(&shard).await;
     for of_one in shard.on_all(here).await {
         all.add(of_one?);
@@ -68,7 +68,7 @@ pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Refusal> 
     })
 }
 
-impl GroupsHere {
+impl LocalGroups {
     fn add(&mut self, other: Self) {
         for (state, (groups, members)) in other.states {
             self.count(state, groups, members);
@@ -88,8 +88,8 @@ impl GroupsHere {
 }
 
 /// Collects the groups of this shard's loaded coordinators.
-async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
-    let mut here = GroupsHere::default();
+async fn groups_here(shard: &Rc<Shard>) -> LocalGroups {
+    let mut here = LocalGroups::default();
     let mut pace = shard.pace();
     for coordinator in shard.coordinators::<GroupMachine>().all_loaded() {
         let collecting = async {
@@ -99,7 +99,7 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
             };
             for group in listed {
                 let before = here.offsets();
-                look_at(
+                inspect(
                     shard,
                     &coordinator,
                     group.group,
@@ -121,13 +121,13 @@ async fn groups_here(shard: &Rc<Shard>) -> GroupsHere {
     here
 }
 
-async fn look_at(
+async fn inspect(
     shard: &Shard,
     coordinator: &Rc<Coordinator<GroupMachine>>,
     group: String,
     group_type: GroupType,
     state: GroupState,
-    here: &mut GroupsHere,
+    here: &mut LocalGroups,
 ) {
     let describe = Request::Describe {
         group: group.clone(),
@@ -154,7 +154,7 @@ async fn look_at(
         let Some(committed) = committed.and_then(|committed| committed.offset.offset()) else {
             continue;
         };
-        if here.progress.len() >= MAX_OFFSETS_A_SHARD {
+        if here.progress.len() >= MAX_OFFSETS_PER_SHARD {
             here.omitted += 1;
             continue;
         }
@@ -169,7 +169,7 @@ async fn look_at(
 }
 
 /// Fills in each partition's high watermark from its owning shard.
-async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Refusal> {
+async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<(), Rejection> {
     let mut by_shard: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     let mut logs = Vec::with_capacity(progress.len());
     let mut pace = shard.pace();
@@ -186,7 +186,7 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
         pace.steps(logs.len()).await;
         logs.sort_unstable();
         logs.dedup();
-        let here = async |shard: Rc<Shard>| ends_here(&shard, logs);
+        let here = async |shard: Rc<Shard>| local_ends(&shard, logs);
         ends.extend(shard.on(owner, here).await?);
     }
     for (row, log) in progress.iter_mut().zip(logs) {
@@ -209,7 +209,7 @@ fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
 
 /// Returns the high watermarks of the partitions that are open. The others are opened in the
 /// background, one at a time, for the next scrape.
-fn ends_here(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
+fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
     let mut ends = Vec::with_capacity(logs.len());
     let mut closed = Vec::new();
     for log in logs {

@@ -60,7 +60,7 @@ impl Images {
     /// Returns the current image.
     pub(super) fn image(&self, shard: &Shard) -> Arc<TopicsImage> {
         let mut image = self.image.borrow_mut();
-        Arc::clone(image.get_or_insert_with(|| Arc::new(make(shard))))
+        Arc::clone(image.get_or_insert_with(|| Arc::new(create(shard))))
     }
 
     /// Schedules a new image for all loaded coordinators. `deleted` names a deleted topic.
@@ -79,7 +79,7 @@ impl Images {
 
     /// Delivers the images that are queued for a coordinator before it serves a request. Pending
     /// changes are included if the request may refer to a topic that it does not know yet.
-    pub(super) fn hasten_for(
+    pub(super) fn deliver_queued_images(
         &self,
         shard: &Shard,
         coordinator: &Rc<Coordinator<GroupMachine>>,
@@ -162,7 +162,7 @@ impl Images {
 }
 
 /// Pauses after a delivery. A yield is not enough, because a Produce request needs several rounds.
-pub(super) async fn let_others_run() {
+pub(super) async fn pause_after_delivery() {
     sleep(Duration::from_millis(1)).await;
 }
 
@@ -172,11 +172,11 @@ async fn deliver(shard: Rc<Shard>) {
     while images.has_changes.get() || images.has_queued() {
         images.enqueue(&shard);
         while let Some(delivery) = images.dequeue(|_| true) {
-            let began = millrace_runtime::now();
+            let started_at = millrace_runtime::now();
             delivery.complete();
             // Use at most half of the shard, so that a request rarely waits for two deliveries.
-            sleep(millrace_runtime::now().saturating_duration_since(began)).await;
-            let_others_run().await;
+            sleep(millrace_runtime::now().saturating_duration_since(started_at)).await;
+            pause_after_delivery().await;
         }
         sleep(PAUSE).await;
     }
@@ -201,7 +201,7 @@ fn coordinators(shard: &Shard) -> &Coordinators<GroupMachine> {
     shard.coordinators()
 }
 
-fn make(shard: &Shard) -> TopicsImage {
+fn create(shard: &Shard) -> TopicsImage {
     let mut image = shard.metadata().cluster().topics_image().clone();
     image.remove(GROUP_OFFSETS_TOPIC);
     image.remove(TRANSACTION_STATE_TOPIC);

@@ -40,7 +40,9 @@ pub async fn admit(
         Verification::Needed(guard) => guard,
     };
     let epoch = partition.leader_epoch();
-    layout::mark(shard).await.map_err(|refusal| refusal.code)?;
+    layout::mark(shard)
+        .await
+        .map_err(|rejection| rejection.code)?;
     let id = partition.id().parent();
     let request = TransactionRequest::Join {
         id: transaction.id.to_string(),
@@ -59,6 +61,6 @@ pub async fn admit(
         // the producer's fault.
         Ok(_) if partition.leader_epoch() != epoch => Err(ErrorCode::NotLeaderOrFollower),
         Ok(_) => Ok(Some(guard)),
-        Err(refusal) => Err(refusal.code),
+        Err(rejection) => Err(rejection.code),
     }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use millrace_config::data_dir::admit_transactions;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_shard::shard::Shard;
 
@@ -28,7 +28,7 @@ impl Layout {
 ///
 /// # Errors
 /// `KAFKA_STORAGE_ERROR` if the write fails.
-pub(super) async fn mark(shard: &Shard) -> Result<(), Refusal> {
+pub(super) async fn mark(shard: &Shard) -> Result<(), Rejection> {
     let layout = &shard.coordinators::<TransactionMachine>().shared.layout;
     if layout.is_marked() {
         return Ok(());
@@ -37,7 +37,7 @@ pub(super) async fn mark(shard: &Shard) -> Result<(), Refusal> {
     let result = blocking(move || admit_transactions(&directory)).await;
     result.map_err(|error| {
         millrace_log::error!(%error, "cannot enable transactions in the data directory");
-        Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+        Rejection::new(ErrorCode::KafkaStorageError, error.to_string())
     })?;
     layout.is_marked.set(true);
     Ok(())

@@ -20,7 +20,7 @@ use millrace_model::{
 use millrace_replication::partition::Acks;
 use millrace_runtime::collections::HashMap;
 use millrace_runtime::{Class, sleep, spawn};
-use millrace_shard::join::Together;
+use millrace_shard::join::JoinAll;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch};
@@ -121,7 +121,7 @@ pub async fn write_markers(
             }
         }
     });
-    Together::new(all).await;
+    JoinAll::new(all).await;
     codes.into_inner()
 }
 
@@ -241,7 +241,7 @@ impl InFlightMarker {
                 self.append(&partition);
             }
             Ok(_) => self.end(ErrorCode::NotLeaderOrFollower),
-            Err(refusal) => self.end(refusal.code),
+            Err(rejection) => self.end(rejection.code),
         }
     }
 
@@ -264,15 +264,15 @@ impl InFlightMarker {
             received_at: now,
             turn: now,
             completion: me,
-            place: LaneSlot(0),
+            slot: LaneSlot(0),
             acks: match is_planted(Planted::HastyMarker) {
                 true => Acks::Leader,
                 false => Acks::All,
             },
         };
-        if let Err(refusal) = partition.append(produced) {
-            millrace_log::debug!(partition = partition.name(), %refusal, "a transaction marker was rejected");
-            self.end(refusal.code);
+        if let Err(rejection) = partition.append(produced) {
+            millrace_log::debug!(partition = partition.name(), refusal = %rejection, "a transaction marker was rejected");
+            self.end(rejection.code);
         }
     }
 

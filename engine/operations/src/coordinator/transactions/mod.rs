@@ -43,7 +43,7 @@ pub use joining::{InTransaction, admit};
 use layout::Layout;
 use marking::InFlightMarkers;
 pub use marking::{MarkerOrigin, write_markers};
-pub use routing::{Transactions, refusal_of};
+pub use routing::{Transactions, rejection_of};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
@@ -174,11 +174,7 @@ impl Machine for TransactionMachine {
         Response::Failed(ErrorCode::NotCoordinator)
     }
 
-    fn carry_out(
-        coordinator: &Rc<Coordinator<Self>>,
-        shard: &Rc<Shard>,
-        action: TransactionAction,
-    ) {
+    fn execute(coordinator: &Rc<Coordinator<Self>>, shard: &Rc<Shard>, action: TransactionAction) {
         match action {
             TransactionAction::SendMarkers { to, markers } => {
                 let senders = &shard.coordinators::<Self>().shared.senders;
@@ -292,8 +288,8 @@ fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shar
     shard.spawn(async move {
         let (first, count) = match task.producer_id_block().await {
             Ok(block) => block,
-            Err(refusal) => {
-                millrace_log::debug!(%refusal, "the transaction coordinator cannot allocate producer ids");
+            Err(rejection) => {
+                millrace_log::debug!(refusal = %rejection, "the transaction coordinator cannot allocate producer ids");
                 sleep(PAUSE_WITHOUT_IDS).await;
                 (millrace_model::ProducerId::NONE, 0)
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, LogId, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::TRANSACTIONS;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
@@ -14,11 +14,11 @@ use millrace_wire::{TransactionRequest, TransactionResponse};
 
 use super::{TransactionMachine, wire};
 use crate::coordinator::machine::Machine;
-use crate::coordinator::{ShardCoordinators, all_here, code_of};
+use crate::coordinator::{ShardCoordinators, all_local, code_of};
 
 /// Timeout for a coordinator on another broker. A request that waits there for a transaction to end
 /// does so for a tenth of a second.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a producer waits for its id, and the interval between attempts.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,11 +50,11 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// No coordinator is available, or a broker of the cluster does not support transactions yet.
-    pub async fn coordinator_of(self, id: &str) -> Result<BrokerId, Refusal> {
+    pub async fn coordinator_of(self, id: &str) -> Result<BrokerId, Rejection> {
         let log = self.begin(id).await?;
         let missing = || {
             let message = "the transaction coordinator's partition currently has no leader";
-            Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+            Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         let leader = self.shard.metadata().partition(log)?.leader;
         leader.ok_or_else(missing)
@@ -68,19 +68,19 @@ impl<'a> Transactions<'a> {
             (_, Some(id)) => self.log_of(id, ClientKind::Producer),
             (_, None) => {
                 let message = "the request has no transactional id";
-                Err(Refusal::new(ErrorCode::InvalidRequest, message))
+                Err(Rejection::new(ErrorCode::InvalidRequest, message))
             }
         };
-        let answer = match log {
+        let response = match log {
             Ok(log) => self.call_with_retries(log, request).await,
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
-        answer.unwrap_or_else(|refusal| Response::Failed(code_of_unasked(&refusal)))
+        response.unwrap_or_else(|rejection| Response::Failed(code_of_unasked(&rejection)))
     }
 
     /// Retries while a freshly loaded coordinator has no producer ids yet. A client that got the
     /// error would wait half a second.
-    async fn call_with_retries(self, log: LogId, request: Request) -> Result<Response, Refusal> {
+    async fn call_with_retries(self, log: LogId, request: Request) -> Result<Response, Rejection> {
         let until = millrace_runtime::now() + PRODUCER_ID_TIMEOUT;
         loop {
             let response = self.call_log(log, request.clone()).await?;
@@ -97,7 +97,7 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// The coordinator rejects the request or is unreachable.
-    pub async fn call(self, request: TransactionRequest) -> Result<TransactionResponse, Refusal> {
+    pub async fn call(self, request: TransactionRequest) -> Result<TransactionResponse, Rejection> {
         let id = match &request {
             TransactionRequest::Begin { id, .. }
             | TransactionRequest::End { id, .. }
@@ -108,7 +108,7 @@ impl<'a> Transactions<'a> {
             | TransactionRequest::LocalStart { .. }
             | TransactionRequest::LeaderEpoch { .. } => {
                 let message = "the request has no transactional id";
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                return Err(Rejection::new(ErrorCode::InvalidRequest, message));
             }
         };
         let log = match request {
@@ -121,14 +121,14 @@ impl<'a> Transactions<'a> {
             Some(broker) if broker == self.shard.broker() => {
                 let request = wire::request(request).expect("the request has a transactional id");
                 let response = self.call_with_retries(log, request).await;
-                let code = |refusal| Refusal::new(code_of(&refusal), refusal.message);
-                wire::response(response.map_err(code)?).map_err(refusal_of)
+                let code = |rejection| Rejection::new(code_of(&rejection), rejection.message);
+                wire::response(response.map_err(code)?).map_err(rejection_of)
             }
-            Some(broker) => self.pass_on(broker, log, request).await,
+            Some(broker) => self.forward(broker, log, request).await,
             None => {
                 let message = "the transaction coordinator's partition currently has no leader";
                 let code = ErrorCode::CoordinatorNotAvailable;
-                Err(Refusal::new(code, message))
+                Err(Rejection::new(code, message))
             }
         }
     }
@@ -137,17 +137,17 @@ impl<'a> Transactions<'a> {
     ///
     /// # Errors
     /// A coordinator cannot be loaded.
-    pub async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Refusal> {
+    pub async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Rejection> {
         let mut all = Vec::new();
         let filter = filter.clone();
-        let list = move |shard: Rc<Shard>| async move { list_here(&shard, filter).await };
+        let list = move |shard: Rc<Shard>| async move { list_local(&shard, filter).await };
         for listed in self.shard.on_all(list).await {
             all.extend(listed??);
         }
         Ok(all)
     }
 
-    async fn call_log(self, log: LogId, request: Request) -> Result<Response, Refusal> {
+    async fn call_log(self, log: LogId, request: Request) -> Result<Response, Rejection> {
         self.shard.metadata().led(log)?;
         let query = async move |shard: Rc<Shard>| {
             let coordinators = shard.coordinators::<TransactionMachine>();
@@ -163,12 +163,12 @@ impl<'a> Transactions<'a> {
         self.shard.on(self.shard.owner(log), query).await?
     }
 
-    async fn pass_on(
+    async fn forward(
         self,
         broker: BrokerId,
         log: LogId,
         request: TransactionRequest,
-    ) -> Result<TransactionResponse, Refusal> {
+    ) -> Result<TransactionResponse, Rejection> {
         let shards = {
             let cluster = self.shard.metadata().cluster();
             cluster.broker(broker).map(|broker| broker.shards)
@@ -176,35 +176,35 @@ impl<'a> Transactions<'a> {
         let to = shards.and_then(millrace_model::ShardCount::new);
         let to = to.map_or(ShardId(0), |shards| log.shard(shards));
         let late = async {
-            sleep(ANSWER_TIMEOUT).await;
+            sleep(RESPONSE_TIMEOUT).await;
             let message = format!("broker {broker} did not answer in time");
-            Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+            Err(Rejection::new(ErrorCode::RequestTimedOut, message))
         };
         let response = self.shard.send_transaction_request(broker, to, request);
         // Clients retry only the coordinator's errors.
         or(response, late).await.map_err(|it| match it.code {
             ErrorCode::BrokerNotAvailable => {
-                Refusal::new(ErrorCode::CoordinatorNotAvailable, it.message)
+                Rejection::new(ErrorCode::CoordinatorNotAvailable, it.message)
             }
             _ => it,
         })
     }
 
     /// Returns the coordinator's log, if the transaction topic exists.
-    fn log_of(self, id: &str, client_kind: ClientKind) -> Result<LogId, Refusal> {
+    fn log_of(self, id: &str, client_kind: ClientKind) -> Result<LogId, Rejection> {
         let topic = TransactionMachine::TOPIC.find(self.shard);
         let unknown = || match client_kind {
-            ClientKind::Observer => refusal_of(ErrorCode::InvalidProducerIdMapping),
+            ClientKind::Observer => rejection_of(ErrorCode::InvalidProducerIdMapping),
             ClientKind::Producer => {
                 let message = "the transaction state topic is not yet known to this broker";
-                Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+                Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
             }
         };
         Ok(topic.ok_or_else(unknown)?.log_of(id))
     }
 
     /// Returns the coordinator's log, creating the transaction topic on first use.
-    async fn begin(self, id: &str) -> Result<LogId, Refusal> {
+    async fn begin(self, id: &str) -> Result<LogId, Rejection> {
         self.shard.require_feature_level(TRANSACTIONS).await?;
         let topic = TransactionMachine::TOPIC.find_or_create(self.shard).await?;
         Ok(topic.log_of(id))
@@ -224,12 +224,12 @@ fn is_from_memory(response: &Response) -> bool {
     }
 }
 
-async fn list_here(
+async fn list_local(
     shard: &Rc<Shard>,
     filter: ListFilter,
-) -> Result<Vec<ListedTransaction>, Refusal> {
+) -> Result<Vec<ListedTransaction>, Rejection> {
     let (mut all, mut pace) = (Vec::new(), shard.pace());
-    for coordinator in all_here::<TransactionMachine>(shard).await? {
+    for coordinator in all_local::<TransactionMachine>(shard).await? {
         // The filter also visits transactions that it does not return.
         let walked = coordinator.machine(|machine| machine.0.walked_by(&filter));
         pace.steps(walked).await;
@@ -241,7 +241,7 @@ async fn list_here(
         });
         match or(listed, current).await {
             Response::Listed(listed) => all.extend(listed),
-            Response::Failed(code) => return Err(refusal_of(code)),
+            Response::Failed(code) => return Err(rejection_of(code)),
             _ => {}
         }
     }
@@ -249,15 +249,15 @@ async fn list_here(
 }
 
 /// Returns the error code for a request that did not reach its coordinator.
-fn code_of_unasked(refusal: &Refusal) -> ErrorCode {
-    match refusal.code {
+fn code_of_unasked(rejection: &Rejection) -> ErrorCode {
+    match rejection.code {
         code @ (ErrorCode::InvalidProducerIdMapping | ErrorCode::InvalidRequest) => code,
-        _ => code_of(refusal),
+        _ => code_of(rejection),
     }
 }
 
 /// Adds a readable message to a coordinator's error code.
-pub fn refusal_of(code: ErrorCode) -> Refusal {
+pub fn rejection_of(code: ErrorCode) -> Rejection {
     let message = match code {
         ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
             "a newer producer has taken over the transactional id, or the transaction timed out and was aborted"
@@ -278,5 +278,5 @@ pub fn refusal_of(code: ErrorCode) -> Refusal {
         ErrorCode::TransactionalIdNotFound => "there is no such transactional id",
         _ => "the transaction coordinator cannot handle the request now; try again",
     };
-    Refusal::new(code, message)
+    Rejection::new(code, message)
 }

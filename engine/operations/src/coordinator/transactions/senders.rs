@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
 use millrace_transactions::{Input, Marker};
@@ -28,10 +28,10 @@ use crate::coordinator::coordinator::Coordinator;
 const CARRIERS: usize = 2;
 
 /// Maximum markers per request.
-const MOST_MARKERS: usize = 500;
+const MAX_MARKERS: usize = 500;
 
 /// Timeout for a broker's response. The broker responds without waiting for slow markers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay after a request with an unknown outcome. By then, a live broker has read it and written
 /// whatever it will write.
@@ -43,7 +43,7 @@ pub(crate) struct Senders {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
     /// The number of unanswered markers of each coordinator.
     unanswered: RefCell<BTreeMap<Leadership, usize>>,
-    answered: Notice,
+    answered: Notify,
 }
 
 /// A coordinator's log and its leader epoch. Partition leaders reject markers from earlier epochs.
@@ -83,7 +83,7 @@ impl Senders {
             queue.carriers.set(queue.carriers.get() + 1);
             let carrier = Rc::clone(shard);
             shard.spawn(async move {
-                carry(&carrier, to, &queue).await;
+                send_markers(&carrier, to, &queue).await;
                 queue.carriers.set(queue.carriers.get() - 1);
             });
         }
@@ -92,15 +92,15 @@ impl Senders {
     /// Waits until no marker of this log and epoch is in flight.
     pub(super) async fn quiesced(&self, of: Leadership) {
         loop {
-            let answered = self.answered.notified();
+            let responded = self.answered.notified();
             if !self.unanswered.borrow().contains_key(&of) {
                 return;
             }
-            answered.await;
+            responded.await;
         }
     }
 
-    fn answer(&self, outgoing: &Outgoing, codes: Vec<ErrorCode>) {
+    fn respond(&self, outgoing: &Outgoing, codes: Vec<ErrorCode>) {
         if let Some(coordinator) = outgoing.coordinator.upgrade() {
             let marker = outgoing.marker.id;
             coordinator.feed(Input::MarkerAnswered { marker, codes });
@@ -118,12 +118,12 @@ impl Senders {
 }
 
 /// Sends queued markers until the queue is empty.
-async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
+async fn send_markers(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
     let senders = &shard.coordinators::<TransactionMachine>().shared.senders;
     loop {
         let batch: Vec<Outgoing> = {
             let mut waiting = queue.waiting.borrow_mut();
-            let count = waiting.len().min(MOST_MARKERS);
+            let count = waiting.len().min(MAX_MARKERS);
             waiting.drain(..count).collect()
         };
         if batch.is_empty() {
@@ -136,15 +136,15 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         };
         let (wanted, unwanted): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_wanted);
         for outgoing in &unwanted {
-            senders.answer(outgoing, Vec::new());
+            senders.respond(outgoing, Vec::new());
         }
         let markers = wanted.iter().map(|outgoing| wire::marker(&outgoing.marker));
         let result = write(shard, to, markers.collect()).await;
         let result = match result {
             Ok(result) => result,
-            Err(refusal) => {
-                millrace_log::debug!(broker = %to, %refusal, "transaction markers will be resent");
-                if refusal.code != ErrorCode::BrokerNotAvailable {
+            Err(rejection) => {
+                millrace_log::debug!(broker = %to, refusal = %rejection, "transaction markers will be resent");
+                if rejection.code != ErrorCode::BrokerNotAvailable {
                     sleep(QUIESCED_AFTER).await;
                 }
                 Vec::new()
@@ -152,7 +152,7 @@ async fn carry(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
         };
         let mut result = result.into_iter();
         for outgoing in &wanted {
-            senders.answer(outgoing, result.next().unwrap_or_default());
+            senders.respond(outgoing, result.next().unwrap_or_default());
         }
     }
 }
@@ -162,7 +162,7 @@ async fn write(
     shard: &Rc<Shard>,
     to: BrokerId,
     markers: Vec<millrace_wire::MarkerToWrite>,
-) -> Result<Vec<Vec<ErrorCode>>, Refusal> {
+) -> Result<Vec<Vec<ErrorCode>>, Rejection> {
     if markers.is_empty() {
         return Ok(Vec::new());
     }
@@ -172,9 +172,9 @@ async fn write(
     let request = TransactionRequest::WriteMarkers(markers);
     let pending = shard.send_transaction_request(to, ShardId(0), request);
     let late = async {
-        sleep(ANSWER_TIMEOUT).await;
+        sleep(RESPONSE_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");
-        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+        Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
     match or(pending, late).await? {
         TransactionResponse::Marked(codes) => Ok(codes

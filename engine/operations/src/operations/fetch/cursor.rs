@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::{Partition, Residence, end_unknown};
+use millrace_shard::partition::{Partition, RecordLocation, end_unknown};
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
@@ -35,7 +35,7 @@ pub async fn open(
     partition: &Partition,
     from: Position,
     reads: ConsumeOptions,
-) -> Result<Opened, Refusal> {
+) -> Result<Opened, Rejection> {
     refresh_offsets(partition).await?;
     let start = match (reads.source, from) {
         (ReadSource::Leader, from) => find_start(partition, from, reads.isolation).await?,
@@ -44,7 +44,7 @@ pub async fn open(
         (ReadSource::InSync, _) => {
             let message =
                 "reading from a follower requires an explicit offset; look it up on the leader";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
     };
     // A lower end would reject a consumer that is further ahead, and stop a read to the end too
@@ -68,7 +68,7 @@ async fn find_start(
     partition: &Partition,
     from: Position,
     isolation: Isolation,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, Rejection> {
     partition.check_leads()?;
     let found = match locate(partition, from, isolation).await? {
         Some(found) => Some(found),
@@ -134,8 +134,9 @@ impl<'a> Cursor<'a> {
             }
             self.partition.poll_source();
             // Waiting here keeps a slow store from holding the memory of a send.
-            let residence = self.partition.prepare_read(self.position);
-            if residence.map_err(|error| failed(self.partition, &error))? == Residence::Loading {
+            let location = self.partition.prepare_read(self.position);
+            if location.map_err(|error| failed(self.partition, &error))? == RecordLocation::Loading
+            {
                 changed.await;
                 continue;
             }
@@ -196,7 +197,7 @@ impl<'a> Cursor<'a> {
     /// Adds the frames that are read for the first time to the metrics.
     fn count(&mut self, run: &Run) {
         if run.base >= self.counted {
-            self.partition.count_out(run);
+            self.partition.count_consumed(run);
         } else if let Some((at, first)) =
             headers(run).find(|(_, it)| it.base_offset >= self.counted)
         {
@@ -205,7 +206,7 @@ impl<'a> Cursor<'a> {
                 base: first.base_offset,
                 ..run.clone()
             };
-            self.partition.count_out(&rest);
+            self.partition.count_consumed(&rest);
         }
         self.counted = self.counted.max(run.next);
     }
@@ -216,7 +217,7 @@ impl<'a> Cursor<'a> {
             ReadSource::Leader => Err(ErrorCode::NotLeaderOrFollower),
             ReadSource::InSync => {
                 let in_sync = self.reads.source.check(self.shard, self.partition.id());
-                in_sync.map_err(|refusal| refusal.code)
+                in_sync.map_err(|rejection| rejection.code)
             }
         }
     }

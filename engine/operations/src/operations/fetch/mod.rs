@@ -19,7 +19,7 @@ mod request;
 use std::time::Instant;
 
 use millrace_model::{ErrorCode, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::metrics::Stage;
 use millrace_shard::partition::{Partition, nanos};
 use millrace_shard::shard::Shard;
@@ -29,27 +29,27 @@ pub use nearest::ConsumerLocation;
 pub use request::{Fetch, Fetched, Portion, backlog, fetch, needs_no_device};
 
 /// Rejects an offset that this replica cannot serve. The leader accepts offsets up to `end`.
-fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Refusal> {
+fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<(), Rejection> {
     // The owner of a read-only topic may have records that it has not uploaded yet.
     if partition.is_read_only() && offset >= partition.log_start() {
         return Ok(());
     }
     if partition.follows() && offset > partition.log_end() {
         let message = format!("offset {offset} has not been replicated to this replica yet");
-        return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
+        return Err(Rejection::new(ErrorCode::OffsetNotAvailable, message));
     }
     let log_start = partition.log_start();
     if offset < log_start || offset > end && !partition.follows() {
         let message = format!("offset {offset} is outside the range {log_start} to {end}");
-        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
+        return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message));
     }
     Ok(())
 }
 
 /// Records the delivery latency of records that became readable at `since`, for a waiting consumer.
 pub fn record_delivery(shard: &Shard, partition: &Partition, since: Instant) {
-    let took = nanos(millrace_runtime::elapsed(since));
+    let elapsed = nanos(millrace_runtime::elapsed(since));
     shard
         .metrics()
-        .record(Stage::Deliver, partition.id().topic, took);
+        .record(Stage::Deliver, partition.id().topic, elapsed);
 }

@@ -34,7 +34,7 @@ impl ConsumerLocation {
 
 /// Returns the replica to which the leader redirects a consumer: in sync, in its rack, running, with
 /// its listener, and caught up to `offset`. Returns `None` if the leader serves the consumer itself.
-pub(super) fn nearer(
+pub(super) fn preferred_read_replica(
     shard: &Shard,
     partition: &Partition,
     location: &ConsumerLocation,

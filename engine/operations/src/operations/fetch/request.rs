@@ -6,12 +6,12 @@ use std::rc::Rc;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use millrace_net::TimeSlice;
 use millrace_shard::pages::{Run, records_in};
-use millrace_shard::partition::{Partition, Residence};
+use millrace_shard::partition::{Partition, RecordLocation};
 use millrace_shard::shard::Shard;
 use millrace_storage::{AbortedTransaction, Backlog};
 
 use super::check_offset;
-use super::nearest::{ConsumerLocation, nearer};
+use super::nearest::{ConsumerLocation, preferred_read_replica};
 use crate::log_io::{Source, aborted_in, failed, try_read};
 use crate::operations::readers::Isolation;
 use crate::operations::records::check_epoch;
@@ -109,21 +109,24 @@ pub fn needs_no_device(partition: &Partition, offset: Offset) -> bool {
 pub async fn fetch(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    wanted: Fetch<'_>,
+    requested: Fetch<'_>,
 ) -> Result<Fetched, ErrorCode> {
-    check_epoch(partition, wanted.leader_epoch)?;
+    check_epoch(partition, requested.leader_epoch)?;
     if let Some(code) = partition.ended_with() {
         return Err(code);
     }
     let ends = || {
-        let (end, high_watermark) = (wanted.isolation.end(partition), partition.high_watermark());
+        let (end, high_watermark) = (
+            requested.isolation.end(partition),
+            partition.high_watermark(),
+        );
         let stable = partition.log().last_stable_offset(high_watermark);
         (end, high_watermark, stable)
     };
     let before = ends();
-    let portion = portion(shard, partition, wanted, before.0).await?;
+    let portion = portion(shard, partition, requested, before.0).await?;
     if let Portion::Frames { runs, .. } = &portion {
-        runs.iter().for_each(|run| partition.count_out(run));
+        runs.iter().for_each(|run| partition.count_consumed(run));
     }
     // A long read can include records that were committed after it began.
     let (end, high_watermark, last_stable_offset) = match portion.end() > Some(before.0) {
@@ -142,10 +145,10 @@ pub async fn fetch(
 async fn portion(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
-    wanted: Fetch<'_>,
+    requested: Fetch<'_>,
     end: Offset,
 ) -> Result<Portion, ErrorCode> {
-    let offset = wanted.offset.ok_or(ErrorCode::OffsetOutOfRange)?;
+    let offset = requested.offset.ok_or(ErrorCode::OffsetOutOfRange)?;
     if !partition
         .knows_offsets()
         .map_err(|error| failed(partition, &error))?
@@ -157,7 +160,7 @@ async fn portion(
     let is_ahead = partition.follows() && offset > partition.high_watermark();
     if !is_ahead
         && !partition.is_read_only()
-        && let Some(last_fetched) = wanted.last_fetched_epoch
+        && let Some(last_fetched) = requested.last_fetched_epoch
         && let Some(diverging) = diverging(partition, last_fetched, offset)
     {
         return Ok(diverging);
@@ -170,12 +173,12 @@ async fn portion(
     if is_ahead {
         return Ok(Portion::Nothing);
     }
-    if let Some(location) = wanted.location
-        && let Some(nearer) = nearer(shard, partition, location, offset)
+    if let Some(location) = requested.location
+        && let Some(preferred_replica) = preferred_read_replica(shard, partition, location, offset)
     {
-        return Ok(Portion::Nearer(nearer));
+        return Ok(Portion::Nearer(preferred_replica));
     }
-    let offset = match wanted.resume_at {
+    let offset = match requested.resume_at {
         // The next request reports the loss or waits for the store.
         Some(at) if partition.is_lost_at(at) || partition.reads_remotely(at) => {
             return Ok(Portion::Nothing);
@@ -185,20 +188,22 @@ async fn portion(
     if partition
         .prepare_read(offset)
         .map_err(|error| failed(partition, &error))?
-        == Residence::Loading
+        == RecordLocation::Loading
     {
         return Ok(Portion::Loading);
     }
     // Reading past the damage in a damaged log reports the error.
-    if offset >= end && !partition.is_damaged() || wanted.max_bytes == 0 && !wanted.at_least_one {
+    if offset >= end && !partition.is_damaged()
+        || requested.max_bytes == 0 && !requested.at_least_one
+    {
         return Ok(Portion::Nothing);
     }
-    if partition.should_report_loss(offset, wanted.reader) {
+    if partition.should_report_loss(offset, requested.reader) {
         return Err(ErrorCode::CorruptMessage);
     }
-    match frames_unless_stalled(shard, partition, offset, wanted).await {
+    match frames_unless_stalled(shard, partition, offset, requested).await {
         // The records before the error are delivered, and the next request reports it.
-        Err(_) if wanted.resume_at.is_some() => Ok(Portion::Nothing),
+        Err(_) if requested.resume_at.is_some() => Ok(Portion::Nothing),
         read => read,
     }
 }
@@ -207,18 +212,18 @@ async fn frames_unless_stalled(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     offset: Offset,
-    wanted: Fetch<'_>,
+    requested: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
     if !shard.has_several_directories() || partition.log().is_in_tail(offset) {
-        return frames(shard, partition, offset, wanted).await;
+        return frames(shard, partition, offset, requested).await;
     }
     // The request may also have partitions on healthy disks.
     let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
-    let wanted = Fetch {
+    let requested = Fetch {
         location: None,
-        ..wanted
+        ..requested
     };
-    let reading = Box::pin(async move { frames(&owner, &owned, offset, wanted).await });
+    let reading = Box::pin(async move { frames(&owner, &owned, offset, requested).await });
     let read = shard.unless_stalled(partition, reading).await;
     read.unwrap_or(Ok(Portion::Loading))
 }
@@ -229,13 +234,13 @@ async fn frames(
     shard: &Shard,
     partition: &Rc<Partition>,
     mut from: Offset,
-    wanted: Fetch<'_>,
+    requested: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
     let (mut time_slice, mut skipped) = (TimeSlice::default(), None);
     loop {
-        let range = from..wanted.isolation.end(partition);
+        let range = from..requested.isolation.end(partition);
         let Some((read, _)) =
-            try_read(shard, partition, range, wanted.max_bytes, Source::Memory).await?
+            try_read(shard, partition, range, requested.max_bytes, Source::Memory).await?
         else {
             // Otherwise the consumer would advance only if all emptied objects were cached at once.
             return Ok(skipped.map_or(Portion::Loading, |runs| Portion::Frames {
@@ -245,12 +250,12 @@ async fn frames(
         };
         let (len, runs) = (frames_len(&read.runs), &read.runs);
         let next = match runs.last() {
-            Some(last) if len <= wanted.max_bytes || wanted.at_least_one => last.next,
+            Some(last) if len <= requested.max_bytes || requested.at_least_one => last.next,
             Some(_) => return Ok(Portion::TooLarge(len)),
             None => return Ok(Portion::Nothing),
         };
-        if runs.iter().any(has_records) || next >= wanted.isolation.end(partition) {
-            let aborted = match wanted.isolation {
+        if runs.iter().any(has_records) || next >= requested.isolation.end(partition) {
+            let aborted = match requested.isolation {
                 Isolation::Committed => aborted_in(partition, &read).await?,
                 Isolation::Uncommitted => Some(Vec::new()),
             };
@@ -263,7 +268,7 @@ async fn frames(
         } else {
             (from, skipped) = (next, Some(read.runs));
         }
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
 }
 

@@ -61,12 +61,12 @@ fn exponent(text: &str) -> Option<i64> {
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    let most = if text.starts_with('-') {
+    let max = if text.starts_with('-') {
         i64::MIN
     } else {
         i64::MAX
     };
-    Some(text.parse().unwrap_or(most))
+    Some(text.parse().unwrap_or(max))
 }
 
 impl Ord for Decimal {

@@ -1,6 +1,6 @@
 //! Rules for the behaviour of clients.
 
-use millrace_latency::words::size;
+use millrace_latency::display::size;
 
 use super::{MIN_EVENTS, any_of, percent, ratio};
 use crate::interval::Interval;

@@ -1,6 +1,6 @@
 //! Rules for shards that get no CPU time or use all of it.
 
-use millrace_latency::words::micros;
+use millrace_latency::display::micros;
 
 use super::{MIN_EVENTS, any_of, median, percent, ratio};
 use crate::Cause;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_latency::display::{micros, size};
 use millrace_latency::sample::FollowerWait;
-use millrace_latency::words::{micros, size};
 use millrace_latency::{ConnectionEntry, Stage};
 
 use super::{MIN_EVENTS, any_of, cpu, median, ratio, stages};

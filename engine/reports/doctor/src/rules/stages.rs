@@ -1,6 +1,6 @@
 //! Rules for slow writes, based on the stage in which they waited.
 
-use millrace_latency::words::micros;
+use millrace_latency::display::micros;
 use millrace_latency::{Band, Stage};
 
 use super::{MIN_EVENTS, cpu, ratio};

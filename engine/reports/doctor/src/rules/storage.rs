@@ -1,7 +1,7 @@
 //! Rules for the disk and for memory.
 
 use millrace_latency::Stage;
-use millrace_latency::words::{micros, size};
+use millrace_latency::display::{micros, size};
 
 use super::{MIN_EVENTS, any_of, cpu, median, percent, ratio, stages};
 use crate::interval::Interval;

@@ -1,6 +1,6 @@
 //! Rules for data directories and object stores.
 
-use millrace_latency::words::size;
+use millrace_latency::display::size;
 
 use super::MIN_EVENTS;
 use crate::interval::Interval;

@@ -12,7 +12,7 @@ use millrace_runtime::blocking;
 pub(super) const CONSOLE: &str = "/ui/";
 
 /// Handles a request under [`CONSOLE`].
-pub(super) async fn answer(request: &HttpRequest, path: &str) -> Reply {
+pub(super) async fn respond(request: &HttpRequest, path: &str) -> Reply {
     let asset = assets::find(path);
     let tag = asset.tag();
     let known = request.header("if-none-match").unwrap_or_default();
@@ -33,7 +33,7 @@ async fn whole(request: &HttpRequest, asset: Asset) -> Reply {
         name.trim() == "gzip" && !matches!(weight.trim(), "q=0" | "q=0.0")
     });
     let content_type = asset.content_type;
-    if !takes_gzip || !asset.is_packable() {
+    if !takes_gzip || !asset.is_compressible() {
         return Reply::new(StatusCode::OK, content_type, bytes(asset.bytes));
     }
     // Compression takes a few milliseconds, once per file.

@@ -16,7 +16,7 @@ use millrace_operations::cluster_queries::{
 use millrace_operations::observe::{self, ClusterSummary};
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::figures::{self, Sum};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::quorum::Index;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
@@ -112,14 +112,14 @@ impl Console {
     }
 
     /// Runs a future and adds the time spent polling it to the console's cost.
-    pub(super) async fn counting<T>(&self, answer: impl Future<Output = T>) -> T {
-        let mut answer = pin!(answer);
+    pub(super) async fn counting<T>(&self, response: impl Future<Output = T>) -> T {
+        let mut response = pin!(response);
         poll_fn(|cx| {
             let started_at = millrace_runtime::now();
-            let polled = answer.as_mut().poll(cx);
+            let polled = response.as_mut().poll(cx);
             self.spent(millrace_runtime::elapsed(started_at));
             match polled {
-                Poll::Ready(answer) => Poll::Ready(answer),
+                Poll::Ready(response) => Poll::Ready(response),
                 Poll::Pending => Poll::Pending,
             }
         })
@@ -127,12 +127,12 @@ impl Console {
     }
 
     /// Acquires a permit to read records.
-    pub(super) async fn turn(&self) -> Result<Permit, Refusal> {
+    pub(super) async fn turn(&self) -> Result<Permit, Rejection> {
         self.readers.acquire(1).await.map_err(crowded)
     }
 
     /// Acquires a permit for a long-running `search` or `follow` stream.
-    pub(super) async fn long_turn(&self) -> Result<Permit, Refusal> {
+    pub(super) async fn long_turn(&self) -> Result<Permit, Rejection> {
         self.watchers.acquire(1).await.map_err(crowded)
     }
 
@@ -161,7 +161,7 @@ impl Console {
 
     /// Returns the status reports of all brokers. They are cached briefly, so that open pages share
     /// them.
-    pub(super) async fn all_brokers(&self, caller: &Caller<'_>) -> Result<Rc<Brokers>, Refusal> {
+    pub(super) async fn all_brokers(&self, caller: &Caller<'_>) -> Result<Rc<Brokers>, Rejection> {
         if let Some((since, known)) = &*self.recent_brokers.borrow()
             && millrace_runtime::elapsed(*since) < BROKERS_AGE
         {
@@ -191,9 +191,9 @@ impl Console {
         &self,
         caller: &Caller<'_>,
         as_order: bool,
-    ) -> Result<Rc<TopicRates>, Refusal> {
+    ) -> Result<Rc<TopicRates>, Rejection> {
         // The first sample has no rates, so its order is not worth keeping stable.
-        let most = |known: &TopicRates| {
+        let max = |known: &TopicRates| {
             let has_rates = known.of.values().any(|(_, rates)| rates.is_some());
             match as_order && has_rates {
                 true => ORDER_AGE,
@@ -201,7 +201,7 @@ impl Console {
             }
         };
         if let Some((since, known)) = &*self.order.borrow()
-            && millrace_runtime::elapsed(*since) < most(known)
+            && millrace_runtime::elapsed(*since) < max(known)
         {
             return Ok(Rc::clone(known));
         }
@@ -241,7 +241,7 @@ impl Console {
     }
 }
 
-fn crowded(_: BudgetError) -> Refusal {
+fn crowded(_: BudgetError) -> Rejection {
     let message = "too many concurrent record reads in the console; try again";
-    Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
+    Rejection::new(ErrorCode::ThrottlingQuotaExceeded, message)
 }

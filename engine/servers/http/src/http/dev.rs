@@ -68,7 +68,7 @@ pub(super) fn routes() -> impl Iterator<Item = String> {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(switchboard: &Switchboard, request: &HttpRequest) -> Reply {
+pub(super) async fn respond(switchboard: &Switchboard, request: &HttpRequest) -> Reply {
     let method = if request.method == Method::POST {
         "POST"
     } else {
@@ -81,7 +81,7 @@ pub(super) async fn answer(switchboard: &Switchboard, request: &HttpRequest) -> 
         Some(Endpoint::AdvanceClock) => advance(switchboard, &request.body).await,
         Some(Endpoint::Faults) => json(StatusCode::OK, &faults::left()),
         Some(Endpoint::PlantFault) => plant(&request.body),
-        None => refused(
+        None => rejected(
             StatusCode::NOT_FOUND,
             "the available paths are /dev/clock and /dev/fault",
         ),
@@ -95,7 +95,7 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
             let message = format!(
                 "{error}; expected {{\"advance_ms\": 60000}}, a whole number of milliseconds: the clock goes forward only"
             );
-            return refused(StatusCode::BAD_REQUEST, &message);
+            return rejected(StatusCode::BAD_REQUEST, &message);
         }
     };
     match switchboard
@@ -103,7 +103,7 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
         .await
     {
         true => clock(),
-        false => refused(
+        false => rejected(
             StatusCode::BAD_REQUEST,
             "the clock can be advanced by at most a hundred years in total",
         ),
@@ -112,23 +112,23 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
 
 fn plant(body: &[u8]) -> Reply {
     const FORM: &str = r#"expected {"request": "produce" or "fetch", "topic": "orders", "error": "NOT_LEADER_OR_FOLLOWER", "count": 3}"#;
-    let wanted: FaultRequest = match serde_json::from_slice(body) {
-        Ok(wanted) => wanted,
-        Err(error) => return refused(StatusCode::BAD_REQUEST, &format!("{error}; {FORM}")),
+    let requested: FaultRequest = match serde_json::from_slice(body) {
+        Ok(requested) => requested,
+        Err(error) => return rejected(StatusCode::BAD_REQUEST, &format!("{error}; {FORM}")),
     };
-    let Some(error) = error_named(&wanted.error) else {
-        let message = format!("`{}` is not a Kafka error code; {FORM}", wanted.error);
-        return refused(StatusCode::BAD_REQUEST, &message);
+    let Some(error) = error_named(&requested.error) else {
+        let message = format!("`{}` is not a Kafka error code; {FORM}", requested.error);
+        return rejected(StatusCode::BAD_REQUEST, &message);
     };
     let fault = Fault {
-        request: wanted.request,
-        topic: wanted.topic,
+        request: requested.request,
+        topic: requested.topic,
         error,
-        count: wanted.count,
+        count: requested.count,
     };
     match faults::plant(fault) {
         true => json(StatusCode::OK, &faults::left()),
-        false => refused(
+        false => rejected(
             StatusCode::TOO_MANY_REQUESTS,
             "too many faults; \"count\": 0 removes one",
         ),
@@ -149,7 +149,7 @@ fn clock() -> Reply {
     json(StatusCode::OK, &clock)
 }
 
-fn refused(status: StatusCode, message: &str) -> Reply {
+fn rejected(status: StatusCode, message: &str) -> Reply {
     json(status, &serde_json::json!({ "error": message }))
 }
 

@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use millrace_model::ErrorCode;
 use millrace_net::http::HttpRequest;
 use millrace_operations::operations::Protocol;
-use millrace_operations::operations::logins::{Logins, NoLogin, REFUSAL_DELAY};
+use millrace_operations::operations::logins::{Logins, NoLogin, REJECTION_DELAY};
 use millrace_runtime::sleep;
 use millrace_security::{Principal, Secret};
 use millrace_shard::audit::Attempt;
@@ -103,10 +103,10 @@ impl Login {
                 let proof = Proof::Credential(Credential::Password(passwords));
                 Ok(Self { user, proof })
             }
-            Err(NoLogin::Refused(failure)) => {
-                shard.audit().login_refused(attempt, &failure);
-                console.sessions.was_wrong(address);
-                sleep(REFUSAL_DELAY).await;
+            Err(NoLogin::Rejected(failure)) => {
+                shard.audit().login_rejected(attempt, &failure);
+                console.sessions.record_failure(address);
+                sleep(REJECTION_DELAY).await;
                 Err(unauthenticated("invalid user name or password"))
             }
             Err(NoLogin::Unverified(error)) => {
@@ -125,8 +125,8 @@ impl Login {
     ) -> Result<Self, Problem> {
         const MECHANISM: &str = "OAUTHBEARER";
         if !request.is_encrypted && !address.is_loopback() {
-            let why = "tokens are accepted only over HTTPS or from the broker's own machine";
-            return Err(unauthenticated(why));
+            let reason = "tokens are accepted only over HTTPS or from the broker's own machine";
+            return Err(unauthenticated(reason));
         }
         let token = std::str::from_utf8(token.expose()).unwrap_or_default();
         match shard.service::<Logins>().log_in_by_token(shard, token) {
@@ -136,10 +136,10 @@ impl Login {
                 let proof = Proof::Credential(Credential::Token { expires_ms });
                 Ok(Self { user, proof })
             }
-            Err(NoLogin::Refused(failure)) => {
+            Err(NoLogin::Rejected(failure)) => {
                 let attempt = attempt(None, address, MECHANISM);
-                shard.audit().login_refused(attempt, &failure);
-                sleep(REFUSAL_DELAY).await;
+                shard.audit().login_rejected(attempt, &failure);
+                sleep(REJECTION_DELAY).await;
                 Err(unauthenticated("invalid token").challenging(INVALID_TOKEN))
             }
             Err(NoLogin::Unverified(_)) => Err(unavailable("the token cannot be checked now")),
@@ -158,12 +158,12 @@ impl Login {
             .service::<Logins>()
             .principal_of_certificate(shard, der);
         let attempt = attempt(user.as_ref().map(Principal::name), address, "certificate");
-        let why = "no rule in ssl.principal.mapping.rules matches the client certificate";
+        let reason = "no rule in ssl.principal.mapping.rules matches the client certificate";
         match user {
             Some(_) => shard.audit().logged_in(attempt),
-            None => shard.audit().login_refused(attempt, &why),
+            None => shard.audit().login_rejected(attempt, &reason),
         }
-        let user = user.ok_or_else(|| unauthenticated(why))?;
+        let user = user.ok_or_else(|| unauthenticated(reason))?;
         let proof = Proof::Certificate(der.clone());
         Ok(Self { user, proof })
     }
@@ -179,7 +179,7 @@ impl Login {
     /// Checks that the login is still valid.
     pub(super) fn check(&self, console: &Console) -> Result<(), Problem> {
         let shard = &console.shard;
-        let (is_valid, why) = match &self.proof {
+        let (is_valid, reason) = match &self.proof {
             Proof::Credential(password @ Credential::Password(_)) => (
                 password.is_valid(shard),
                 "the user was deleted or the password was changed",
@@ -201,7 +201,9 @@ impl Login {
                 )
             }
         };
-        is_valid.then_some(()).ok_or_else(|| unauthenticated(why))
+        is_valid
+            .then_some(())
+            .ok_or_else(|| unauthenticated(reason))
     }
 }
 
@@ -242,19 +244,19 @@ fn attempt<'a>(user: Option<&'a str>, address: IpAddr, mechanism: &'static str) 
 }
 
 /// Builds a 401 error.
-pub(super) fn unauthenticated(why: &'static str) -> Problem {
+pub(super) fn unauthenticated(reason: &'static str) -> Problem {
     Problem::new(
         StatusCode::UNAUTHORIZED,
         ErrorCode::SaslAuthenticationFailed,
-        why,
+        reason,
     )
 }
 
-fn unavailable(why: &'static str) -> Problem {
+fn unavailable(reason: &'static str) -> Problem {
     Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
         ErrorCode::SaslAuthenticationFailed,
-        why,
+        reason,
     )
 }
 

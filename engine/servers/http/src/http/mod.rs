@@ -61,7 +61,7 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboa
             Some(_) => &[api::ROOT, dev::ROOT],
             None => &[api::ROOT],
         },
-        refusal: api::refusal,
+        rejection: api::rejection,
         is_probe: pages::is_probe,
         ..HttpLimits::default()
     };
@@ -85,16 +85,18 @@ async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRe
         Ok(()) => {}
     }
     if is_api {
-        return console.counting(api::answer(console, request)).await;
+        return console
+            .counting(api::handle_request(console, request))
+            .await;
     }
     if let Some(path) = request.path.strip_prefix(CONSOLE) {
         return match api::check_host(shard, &request) {
-            Ok(()) => assets::answer(&request, path).await,
+            Ok(()) => assets::respond(&request, path).await,
             Err(problem) => problem.as_text(),
         };
     }
     let Some(dev) = dev.filter(|_| request.path.starts_with(dev::ROOT)) else {
-        return pages::answer(console, &request).await;
+        return pages::respond(console, &request).await;
     };
     let guarded =
         api::check_host(shard, &request).and_then(|()| api::check_origin(shard, &request));
@@ -102,8 +104,8 @@ async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRe
         return problem.as_text();
     }
     match visitors::admit(console, &request).await {
-        Ok(_) => dev::answer(dev, &request).await,
-        Err(refusal) => refusal,
+        Ok(_) => dev::respond(dev, &request).await,
+        Err(rejection) => rejection,
     }
 }
 

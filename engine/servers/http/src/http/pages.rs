@@ -114,7 +114,7 @@ fn handler(path: &str) -> Option<Handler> {
 }
 
 /// Handles a request that is not for the console or its API.
-pub(super) async fn answer(console: &Console, request: &HttpRequest) -> Reply {
+pub(super) async fn respond(console: &Console, request: &HttpRequest) -> Reply {
     let (shard, path) = (&console.shard, request.path.as_str());
     let handler = handler(path);
     let is_public = is_probe(path) || handler == Some(Handler::Index);
@@ -124,7 +124,7 @@ pub(super) async fn answer(console: &Console, request: &HttpRequest) -> Reply {
     };
     let visitor = match admitted {
         Ok(visitor) => visitor,
-        Err(refusal) => return refusal,
+        Err(rejection) => return rejection,
     };
     match handler {
         Some(Handler::Index) if request.accept.contains("text/html") => to_console(),
@@ -148,7 +148,7 @@ async fn metrics(shard: &Rc<Shard>, request: &HttpRequest) -> Reply {
     let format = Exposition::accepted(&request.accept);
     match observe::metrics(shard, format).await {
         Ok(text) => Reply::new(StatusCode::OK, format.content_type(), text),
-        Err(refusal) => unavailable(refusal.message),
+        Err(rejection) => unavailable(rejection.message),
     }
 }
 

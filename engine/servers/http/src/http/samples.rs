@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// Minimum interval between two stored samples.
-const APART: Duration = Duration::from_secs(1);
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Age at which a sample is discarded.
 const OLDEST: Duration = Duration::from_secs(30);
 
 /// Maximum number of stored samples.
-const KEPT: usize = 12;
+const MAX_SAMPLES: usize = 12;
 
 /// A short history of timestamped samples.
 #[derive(Debug)]
@@ -32,18 +32,25 @@ impl<T> Samples<T> {
         &self,
         now: Instant,
         window: Duration,
-        look: Rc<T>,
+        check: Rc<T>,
     ) -> Option<(Duration, Rc<T>)> {
         let mut samples = self.0.borrow_mut();
         let age = |then: &Instant| now.saturating_duration_since(*then);
         samples.retain(|(then, _)| age(then) < OLDEST);
-        let useful = || samples.iter().filter(|(then, _)| age(then) >= APART);
+        let useful = || {
+            samples
+                .iter()
+                .filter(|(then, _)| age(then) >= MIN_SAMPLE_INTERVAL)
+        };
         let nearest = useful().rev().find(|(then, _)| age(then) >= window);
         let earlier = nearest.or_else(|| useful().next());
-        let earlier = earlier.map(|(then, look)| (age(then), Rc::clone(look)));
-        if samples.back().is_none_or(|(then, _)| age(then) >= APART) {
-            samples.push_back((now, look));
-            if samples.len() > KEPT {
+        let earlier = earlier.map(|(then, check)| (age(then), Rc::clone(check)));
+        if samples
+            .back()
+            .is_none_or(|(then, _)| age(then) >= MIN_SAMPLE_INTERVAL)
+        {
+            samples.push_back((now, check));
+            if samples.len() > MAX_SAMPLES {
                 samples.pop_front();
             }
         }
@@ -60,14 +67,14 @@ mod tests {
         let (samples, started_at) = (Samples::default(), Instant::now());
         let second = Duration::from_secs(1);
         let window = 4 * second;
-        let look = |at: u32| {
+        let inspect = |at: u32| {
             let earlier = samples.compare(started_at + second * at, window, Rc::new(at));
-            earlier.map(|(age, look)| (age.as_secs(), *look))
+            earlier.map(|(age, inspect)| (age.as_secs(), *inspect))
         };
-        assert_eq!(look(0), None);
-        assert_eq!(look(2), Some((2, 0)));
-        assert_eq!(look(5), Some((5, 0)));
-        assert_eq!(look(7), Some((5, 2)));
-        assert_eq!(look(60), None);
+        assert_eq!(inspect(0), None);
+        assert_eq!(inspect(2), Some((2, 0)));
+        assert_eq!(inspect(5), Some((5, 0)));
+        assert_eq!(inspect(7), Some((5, 2)));
+        assert_eq!(inspect(60), None);
     }
 }

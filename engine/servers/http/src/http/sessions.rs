@@ -20,13 +20,13 @@ use millrace_shard::shard::Shard;
 const IDLE: Duration = Duration::from_secs(30 * 60);
 
 /// Maximum lifetime of a session.
-const LONGEST: Duration = Duration::from_secs(12 * 60 * 60);
+const MAX_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// Maximum number of sessions. A new one evicts the least recently used.
 const MAX_SESSIONS: usize = 200;
 
 /// Failed logins allowed per address and minute.
-const WRONG_A_MINUTE: u32 = 5;
+const FAILURES_PER_MINUTE: u32 = 5;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -103,12 +103,12 @@ impl Sessions {
         let wrong = self.wrong.borrow();
         let tried = wrong.get(&address);
         tried.is_some_and(|(since, count)| {
-            millrace_runtime::elapsed(*since) < MINUTE && *count >= WRONG_A_MINUTE
+            millrace_runtime::elapsed(*since) < MINUTE && *count >= FAILURES_PER_MINUTE
         })
     }
 
     /// Records a failed login.
-    pub(super) fn was_wrong(&self, address: IpAddr) {
+    pub(super) fn record_failure(&self, address: IpAddr) {
         let mut wrong = self.wrong.borrow_mut();
         wrong.retain(|_, (since, _)| millrace_runtime::elapsed(*since) < MINUTE);
         if wrong.len() < MAX_WRONG {
@@ -171,7 +171,7 @@ impl Session {
 
     fn is_alive(&self) -> bool {
         millrace_runtime::elapsed(self.used) < IDLE
-            && millrace_runtime::elapsed(self.started_at) < LONGEST
+            && millrace_runtime::elapsed(self.started_at) < MAX_LIFETIME
     }
 }
 

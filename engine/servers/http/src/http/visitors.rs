@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use millrace_model::TopicId;
 use millrace_net::http::{HttpRequest, Reply};
-use millrace_operations::operations::{Caller, CallerIdentity, Protocol, Rights, names};
+use millrace_operations::operations::{Caller, CallerIdentity, Permissions, Protocol, names};
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_security::rules::{Resource, Rules};
@@ -74,7 +74,7 @@ impl HttpClient {
     }
 
     /// Returns whether both clients are certain to have the same permissions.
-    pub(super) fn has_rights_of(&self, other: &Self) -> bool {
+    pub(super) fn has_permissions_of(&self, other: &Self) -> bool {
         let rules = |client: &Self| client.rules.as_ref().map(Arc::as_ptr);
         self.user() == other.user() && self.address == other.address && rules(self) == rules(other)
     }
@@ -93,7 +93,7 @@ impl HttpClient {
             address: self.address,
             protocol: Protocol::Http,
             listener: LISTENER,
-            rights: self.rules.as_deref().map(Rights::of),
+            permissions: self.rules.as_deref().map(Permissions::of),
             audit: shard.audit(),
         }
     }

@@ -35,7 +35,7 @@ pub(super) type Headers = Vec<(String, String)>;
 /// Reads the headers in a file. This blocks.
 pub(super) fn read(path: &Path) -> Result<Headers, String> {
     let headers = text(path).and_then(|text| parse(&text));
-    headers.map_err(|why| format!("otlp.headers.file: {}: {why}", path.display()))
+    headers.map_err(|reason| format!("otlp.headers.file: {}: {reason}", path.display()))
 }
 
 fn text(path: &Path) -> Result<String, String> {
@@ -54,7 +54,7 @@ fn parse(text: &str) -> Result<Headers, String> {
     for (number, line) in (1_u32..).zip(text.lines()) {
         let line = line.trim();
         if !line.is_empty() && !line.starts_with('#') {
-            parse_line(line, &mut headers).map_err(|why| format!("line {number}: {why}"))?;
+            parse_line(line, &mut headers).map_err(|reason| format!("line {number}: {reason}"))?;
         }
     }
     match headers.is_empty() {

@@ -68,7 +68,7 @@ pub fn run(shard: &Rc<Shard>) {
 }
 
 /// The data for one export.
-struct Gathered {
+struct ExportData {
     cluster_id: String,
     /// The metrics in Prometheus text format.
     metrics: String,
@@ -76,12 +76,12 @@ struct Gathered {
     clients: Vec<millrace_latency::ClientEntry>,
 }
 
-async fn gather(shard: &Rc<Shard>) -> Result<Gathered, ()> {
+async fn gather(shard: &Rc<Shard>) -> Result<ExportData, ()> {
     let metrics = observe::metrics(shard, Exposition::Prometheus).await;
     let queries = ClusterQueries::new(shard);
     let slow = queries.page(SLOW_BATCHES, &|_| true).await.map_err(drop)?;
     let clients = observe::pushed_client_metrics(shard).await;
-    Ok(Gathered {
+    Ok(ExportData {
         cluster_id: shard.cluster_id().to_owned(),
         metrics: metrics.map_err(drop)?,
         slow: serde_json::from_str(&slow.text).map_err(drop)?,

@@ -7,7 +7,7 @@ use millrace_model::BrokerId;
 use millrace_shard::tls_client::{HttpClient, redacted};
 use serde_json::{Value, json};
 
-use super::{Gathered, headers, metrics, spans};
+use super::{ExportData, headers, metrics, spans};
 
 /// Timeout of a request, from name resolution to the last byte.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ impl Sender {
         }
     }
 
-    pub(super) fn send(&mut self, gathered: &Gathered) {
+    pub(super) fn send(&mut self, gathered: &ExportData) {
         let resource = attributes_of([
             ("service.name", "millrace".to_owned()),
             ("service.namespace", gathered.cluster_id.clone()),
@@ -70,7 +70,7 @@ impl Sender {
         self.metrics.record(Err(error));
     }
 
-    fn send_metrics(&mut self, resource: &[Value], gathered: &Gathered) {
+    fn send_metrics(&mut self, resource: &[Value], gathered: &ExportData) {
         let now = nanos(SystemTime::now());
         let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
         let mut all = vec![scoped(resource, "scopeMetrics", "metrics", own)];
@@ -85,7 +85,7 @@ impl Sender {
         self.metrics.record(outcome);
     }
 
-    fn send_traces(&mut self, resource: &[Value], gathered: &Gathered) {
+    fn send_traces(&mut self, resource: &[Value], gathered: &ExportData) {
         let slow = gathered.slow.batches.iter();
         let new: Vec<_> = slow
             .filter(|batch| batch.at_ms > self.exported_until_ms)

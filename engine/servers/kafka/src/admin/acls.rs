@@ -9,11 +9,11 @@ use millrace_kafka::{
     DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use millrace_operations::operations::rules;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Acl, AclFilter};
 use millrace_security::rules::{created_acl, deleted_filter, described_filter};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::code_and_message;
 use crate::context::RequestContext;
@@ -29,12 +29,12 @@ pub(crate) async fn describe_acls(
     match found {
         Ok(found) => DescribeAclsResponse {
             error_message: None,
-            resources: beside(found.len(), move || by_resource(&found)).await,
+            resources: offload(found.len(), move || by_resource(&found)).await,
             ..DescribeAclsResponse::default()
         },
-        Err(refusal) => DescribeAclsResponse {
-            error_code: refusal.code as i16,
-            error_message: Some(refusal.message),
+        Err(rejection) => DescribeAclsResponse {
+            error_code: rejection.code as i16,
+            error_message: Some(rejection.message),
             ..DescribeAclsResponse::default()
         },
     }
@@ -66,12 +66,13 @@ pub(crate) async fn create_acls(
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let wanted: Vec<Result<Acl, Refusal>> = request.creations.iter().map(created_acl).collect();
-    let legal = wanted.iter().flatten().cloned().collect();
+    let requested: Vec<Result<Acl, Rejection>> =
+        request.creations.iter().map(created_acl).collect();
+    let legal = requested.iter().flatten().cloned().collect();
     let added = rules::exchange(shard, &context.caller(), Vec::new(), legal).await;
     let added = added.map(drop);
-    let results = wanted.into_iter().map(|wanted| {
-        let (error_code, error_message) = code_and_message(wanted.and_then(|_| added.clone()));
+    let results = requested.into_iter().map(|requested| {
+        let (error_code, error_message) = code_and_message(requested.and_then(|_| added.clone()));
         AclCreationResult {
             error_code,
             error_message,
@@ -95,8 +96,8 @@ pub(crate) async fn delete_acls(
     for run in AclFilter::runs(&legal) {
         match rules::exchange(shard, &context.caller(), run.to_vec(), Vec::new()).await {
             Ok(acls) => removed.extend(acls.into_iter().map(Ok)),
-            Err(refusal) => {
-                removed.resize(legal.len(), Err(refusal));
+            Err(rejection) => {
+                removed.resize(legal.len(), Err(rejection));
                 break;
             }
         }
@@ -106,7 +107,7 @@ pub(crate) async fn delete_acls(
         // `removed` has entries for valid filters only.
         let (acls, outcome) = match filter.and_then(|_| removed.next().transpose()) {
             Ok(acls) => (acls.unwrap_or_default(), Ok(())),
-            Err(refusal) => (Vec::new(), Err(refusal)),
+            Err(rejection) => (Vec::new(), Err(rejection)),
         };
         let (error_code, error_message) = code_and_message(outcome);
         DeleteAclsFilterResult {
@@ -138,11 +139,11 @@ fn removed_acl(acl: Acl) -> DeleteAclsMatchingAcl {
 /// Builds the response to an unauthorized CreateAcls request.
 pub(crate) fn deny_create_acls(
     request: &CreateAclsRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> CreateAclsResponse {
     let result = AclCreationResult {
-        error_code: refusal.code as i16,
-        error_message: Some(refusal.message.clone()),
+        error_code: rejection.code as i16,
+        error_message: Some(rejection.message.clone()),
     };
     CreateAclsResponse {
         results: vec![result; request.creations.len()],
@@ -153,11 +154,11 @@ pub(crate) fn deny_create_acls(
 /// Builds the response to an unauthorized DeleteAcls request.
 pub(crate) fn deny_delete_acls(
     request: &DeleteAclsRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> DeleteAclsResponse {
     let result = DeleteAclsFilterResult {
-        error_code: refusal.code as i16,
-        error_message: Some(refusal.message.clone()),
+        error_code: rejection.code as i16,
+        error_message: Some(rejection.message.clone()),
         ..Default::default()
     };
     DeleteAclsResponse {

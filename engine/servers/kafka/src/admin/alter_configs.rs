@@ -19,13 +19,13 @@ use millrace_kafka::{
     IncrementalAlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules;
 
 use super::batches::{CHANGES_PER_BATCH, in_batches};
 use super::configs::{ResourceType, check_broker, subject};
-use super::{code_and_message, doubles};
+use super::{code_and_message, duplicates};
 use crate::context::RequestContext;
 
 /// Handles AlterConfigs.
@@ -36,12 +36,12 @@ pub(crate) async fn alter_configs(
 ) -> AlterConfigsResponse {
     let named = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
-    let doubles = doubles(resources.map(|r| named((r.resource_type, &r.resource_name))));
+    let duplicates = duplicates(resources.map(|r| named((r.resource_type, &r.resource_name))));
     let response = async |resource: &AlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
         let configs = configs.map(|config| (config.name.as_str(), SET, config.value.as_deref()));
-        let result = match doubles.contains(&named((kind, name))) {
+        let result = match duplicates.contains(&named((kind, name))) {
             true => Err(twice()),
             false => {
                 let configs = configs.collect();
@@ -72,7 +72,7 @@ pub(crate) async fn incremental_alter_configs(
 ) -> IncrementalAlterConfigsResponse {
     let named = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
-    let doubles = doubles(resources.map(|r| named((r.resource_type, &r.resource_name))));
+    let duplicates = duplicates(resources.map(|r| named((r.resource_type, &r.resource_name))));
     let response = async |resource: &IncrementalAlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
@@ -80,7 +80,7 @@ pub(crate) async fn incremental_alter_configs(
             let value = config.value.as_deref();
             (config.name.as_str(), config.config_operation, value)
         });
-        let result = match doubles.contains(&named((kind, name))) {
+        let result = match duplicates.contains(&named((kind, name))) {
             true => Err(twice()),
             false => {
                 let configs = configs.collect();
@@ -119,21 +119,22 @@ async fn replace(
     name: &str,
     requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     check_form(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let message = "logger levels can only be changed with IncrementalAlterConfigs";
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
     let resource = Resource::of(shard, subject);
-    let wanted = requested_changes.iter();
-    let wanted = wanted.map(|(name, _, value)| ((*name).to_owned(), value.map(str::to_owned)));
-    let wanted: Vec<Change> = wanted.collect();
+    let requested = requested_changes.iter();
+    let requested =
+        requested.map(|(name, _, value)| ((*name).to_owned(), value.map(str::to_owned)));
+    let requested: Vec<Change> = requested.collect();
     let present = resource.own().into_keys();
-    let gone = present.filter(|name| wanted.iter().all(|(wanted, _)| wanted != name));
+    let gone = present.filter(|name| requested.iter().all(|(requested, _)| requested != name));
     let gone: Vec<Change> = gone.map(|name| (name, None)).collect();
-    let changes = gone.into_iter().chain(wanted).collect();
+    let changes = gone.into_iter().chain(requested).collect();
     change(&resource, context, changes, validate_only).await
 }
 
@@ -144,7 +145,7 @@ async fn alter(
     name: &str,
     requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     check_form(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let caller = context.caller();
@@ -161,18 +162,19 @@ async fn alter(
             (SET, value) => value.map(str::to_owned),
             (DELETE, _) => None,
             (APPEND | SUBTRACT, Some(value)) if resource.is_list(name) => {
-                let own: &BTreeMap<String, String> = own.get_or_insert_with(|| resource.in_force());
+                let own: &BTreeMap<String, String> =
+                    own.get_or_insert_with(|| resource.effective());
                 let present = own.get(name).map_or("", String::as_str);
                 Some(list_with(present, value, operation == APPEND))
             }
             (APPEND | SUBTRACT, _) => {
                 let message =
                     format!("`{name}` is not a list, so APPEND and SUBTRACT do not apply");
-                return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+                return Err(Rejection::new(ErrorCode::InvalidConfig, message));
             }
             _ => {
                 let message = format!("there is no operation {operation}");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                return Err(Rejection::new(ErrorCode::InvalidRequest, message));
             }
         };
         changes.push((name.to_owned(), value));
@@ -185,7 +187,7 @@ async fn change(
     context: &RequestContext,
     mut changes: Vec<Change>,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     // Ignore resets of unknown settings: Kafka's tools delete settings that they may have set.
     changes.retain(|(name, value)| value.is_some() || resource.knows(name));
     let intent = Intent::of(validate_only);
@@ -196,7 +198,7 @@ async fn change(
 fn alter_loggers(
     requested_changes: &[ConfigChange<'_>],
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let mut changes = Vec::with_capacity(requested_changes.len());
     for &(name, operation, value) in requested_changes {
         changes.push(match operation {
@@ -204,7 +206,7 @@ fn alter_loggers(
             DELETE => (name, None),
             _ => {
                 let message = format!("the level of `{name}` can only be set or deleted");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                return Err(Rejection::new(ErrorCode::InvalidRequest, message));
             }
         });
     }
@@ -213,16 +215,16 @@ fn alter_loggers(
             LoggerError::Unknown(_) | LoggerError::Level { .. } => ErrorCode::InvalidConfig,
             LoggerError::NotOurs | LoggerError::Root => ErrorCode::InvalidRequest,
         };
-        Refusal::new(code, error.to_string())
+        Rejection::new(code, error.to_string())
     })
 }
 
 /// Rejects duplicate names and null values, which Kafka rejects for every resource type.
-fn check_form(changes: &[ConfigChange<'_>]) -> Result<(), Refusal> {
-    let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn check_form(changes: &[ConfigChange<'_>]) -> Result<(), Rejection> {
+    let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
     if let Some((name, ..)) = changes.iter().find(|(name, ..)| !names.insert(*name)) {
-        return refuse(format!("`{name}` is in the request twice"));
+        return reject(format!("`{name}` is in the request twice"));
     }
     let without = changes
         .iter()
@@ -230,13 +232,13 @@ fn check_form(changes: &[ConfigChange<'_>]) -> Result<(), Refusal> {
     let without: Vec<&str> = without.map(|(name, ..)| *name).collect();
     match without.is_empty() {
         true => Ok(()),
-        false => refuse(format!("no value is given for {}", without.join(", "))),
+        false => reject(format!("no value is given for {}", without.join(", "))),
     }
 }
 
-fn twice() -> Refusal {
+fn twice() -> Rejection {
     let message = "the resource is in the request twice";
-    Refusal::new(ErrorCode::InvalidRequest, message)
+    Rejection::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Returns the list with the `changed` elements added (without duplicates) or removed.
@@ -275,8 +277,8 @@ mod tests {
             [("a", APPEND, None), ("b", SET, Some("1"))],
             [("a", SET, Some("1")), ("a", DELETE, None)],
         ] {
-            let refusal = check_form(&changes).unwrap_err();
-            assert_eq!(refusal.code, ErrorCode::InvalidRequest, "{changes:?}");
+            let rejection = check_form(&changes).unwrap_err();
+            assert_eq!(rejection.code, ErrorCode::InvalidRequest, "{changes:?}");
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) async fn in_batches<T, F: Future<Output = T>>(
             batch.push(change);
         }
         results.extend(time_slice.awaiting(all(batch, batch_len)).await);
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
     results
 }

@@ -38,7 +38,7 @@ pub(crate) async fn describe_cluster(
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     // Version 0 has no endpoint type and always means brokers.
-    let refusal = match request.endpoint_type {
+    let rejection = match request.endpoint_type {
         _ if context.version == 0 => None,
         ENDPOINT_BROKERS => None,
         ENDPOINT_CONTROLLERS => Some((
@@ -50,7 +50,7 @@ pub(crate) async fn describe_cluster(
             format!("there are no endpoints of type {other}"),
         )),
     };
-    if let Some((code, message)) = refusal {
+    if let Some((code, message)) = rejection {
         return DescribeClusterResponse {
             error_code: code as i16,
             error_message: Some(message),
@@ -93,13 +93,13 @@ pub(crate) async fn describe_topic_partitions(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     if let Some(cursor) = &request.cursor
-        && !is_sound(cursor, &request.topics)
+        && !is_valid(cursor, &request.topics)
     {
-        return refused_pages(request.topics);
+        return rejected_pages(request.topics);
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let caller = context.caller();
-    let mut answer = TopicPage {
+    let mut response = TopicPage {
         shard,
         caller: &caller,
         without_listener: WithoutListener::of(shard, context),
@@ -133,32 +133,32 @@ pub(crate) async fn describe_topic_partitions(
             .map_or(0, |cursor| {
                 u32::try_from(cursor.partition_index).unwrap_or(0)
             });
-        answer.topic(name.to_owned(), first);
-        if answer.next.is_some() {
+        response.topic(name.to_owned(), first);
+        if response.next.is_some() {
             break;
         }
     }
     DescribeTopicPartitionsResponse {
-        topics: answer.topics,
-        next_cursor: answer.next,
+        topics: response.topics,
+        next_cursor: response.next,
         ..DescribeTopicPartitionsResponse::default()
     }
 }
 
 /// Returns whether the cursor is valid for the requested topics.
-fn is_sound(cursor: &Cursor, topics: &[TopicRequest]) -> bool {
+fn is_valid(cursor: &Cursor, topics: &[TopicRequest]) -> bool {
     let is_among = topics.iter().any(|topic| topic.name == cursor.topic_name);
     cursor.partition_index >= 0 && (topics.is_empty() || is_among)
 }
 
-fn refused_pages(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
-    let refused = |topic: TopicRequest| DescribeTopicPartitionsResponseTopic {
+fn rejected_pages(topics: Vec<TopicRequest>) -> DescribeTopicPartitionsResponse {
+    let rejected = |topic: TopicRequest| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest as i16,
         name: Some(topic.name),
         ..DescribeTopicPartitionsResponseTopic::default()
     };
     DescribeTopicPartitionsResponse {
-        topics: topics.into_iter().map(refused).collect(),
+        topics: topics.into_iter().map(rejected).collect(),
         ..DescribeTopicPartitionsResponse::default()
     }
 }
@@ -177,7 +177,7 @@ impl TopicPage<'_> {
     /// fit.
     fn topic(&mut self, name: String, first: u32) {
         let topic_authorized_operations = self.caller.operations(Resource::topic(&name));
-        if !(self.caller).has_right(Operation::Describe, Resource::topic(&name)) {
+        if !(self.caller).has_permission(Operation::Describe, Resource::topic(&name)) {
             self.topics.push(DescribeTopicPartitionsResponseTopic {
                 error_code: ErrorCode::TopicAuthorizationFailed as i16,
                 name: Some(name),

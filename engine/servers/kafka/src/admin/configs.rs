@@ -21,7 +21,7 @@ use millrace_operations::operations::broker_settings::without_credentials;
 use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
 use millrace_operations::operations::names::is_legal;
 use millrace_operations::operations::settings::Subject;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, Operation};
 use millrace_runtime::collections::HashSet;
 use millrace_security::rules::Resource;
@@ -66,11 +66,11 @@ impl ResourceType {
         matches!(self, Self::Topic | Self::ClientMetrics | Self::Group)
     }
 
-    pub(super) fn from_i8(number: i8) -> Result<Self, Refusal> {
+    pub(super) fn from_i8(number: i8) -> Result<Self, Rejection> {
         let mut known = Self::ALL.into_iter();
         known.find(|known| *known as i8 == number).ok_or_else(|| {
             let message = format!("there is no resource of type {number}");
-            Refusal::new(ErrorCode::InvalidRequest, message)
+            Rejection::new(ErrorCode::InvalidRequest, message)
         })
     }
 }
@@ -79,17 +79,17 @@ impl ResourceType {
 ///
 /// # Errors
 /// The name is missing or invalid, the resource is a logger, or it is another broker.
-pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<Subject, Refusal> {
-    let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<Subject, Rejection> {
+    let reject = |message: &str| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let named = |kind| {
         let name = name.to_owned();
         Ok(Subject::Named(NamedOwner { kind, name }))
     };
     match kind {
-        _ if name.is_empty() && kind.needs_name() => refuse("the resource has no name"),
+        _ if name.is_empty() && kind.needs_name() => reject("the resource has no name"),
         ResourceType::Topic if !is_legal(name) => {
             let message = format!("`{name}` is not a valid topic name");
-            Err(Refusal::new(ErrorCode::InvalidTopicException, message))
+            Err(Rejection::new(ErrorCode::InvalidTopicException, message))
         }
         ResourceType::Topic => Ok(Subject::Topic(name.to_owned())),
         ResourceType::Broker => {
@@ -98,7 +98,7 @@ pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<S
             }
             named(NamedKind::Broker)
         }
-        ResourceType::BrokerLogger => refuse("loggers have levels but no stored settings"),
+        ResourceType::BrokerLogger => reject("loggers have levels but no stored settings"),
         ResourceType::ClientMetrics => named(NamedKind::ClientMetrics),
         ResourceType::Group => named(NamedKind::Group),
     }
@@ -179,7 +179,7 @@ pub(crate) async fn describe_configs(
         });
         let (configs, result) = match described {
             Ok(configs) => (configs, Ok(())),
-            Err(refusal) => (Vec::new(), Err(refusal)),
+            Err(rejection) => (Vec::new(), Err(rejection)),
         };
         let (error_code, error_message) = code_and_message(result);
         DescribeConfigsResult {
@@ -270,17 +270,17 @@ fn topic_configs(
     layers: &Layers,
     name: &str,
     wants: &DescribeOptions<'_>,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     TopicName::parse(name)
-        .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+        .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
     let cluster = shard.metadata().cluster();
     let Some(topic) = cluster.topic_named(name) else {
         let message = format!("there is no topic `{name}`");
-        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let entries = topic_settings_of(shard, topic).entries().into_iter();
-    let wanted = entries.filter(|(name, _)| wants.key(name));
-    let described = wanted.map(|(name, value)| {
+    let requested = entries.filter(|(name, _)| wants.key(name));
+    let described = requested.map(|(name, value)| {
         let setting = catalogue::topic(name).expect("a test compares both lists");
         let chain = topic_chain(layers, name, &value, overrides(topic, name));
         wants.described(Described::of(setting, wants), Some(value), chain)
@@ -305,7 +305,7 @@ fn broker_configs(
     layers: &Layers,
     name: &str,
     wants: &DescribeOptions<'_>,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let of_all = name.is_empty();
     if !of_all {
         check_broker(shard, name)?;
@@ -346,8 +346,8 @@ fn broker_configs(
 /// Returns the broker's log levels by module.
 fn loggers(wants: &DescribeOptions<'_>) -> Vec<DescribeConfigsResourceResult> {
     let loggers = logging::loggers().into_iter();
-    let wanted = loggers.filter(|(name, _)| wants.key(name));
-    let described = wanted.map(|(name, level)| DescribeConfigsResourceResult {
+    let requested = loggers.filter(|(name, _)| wants.key(name));
+    let described = requested.map(|(name, level)| DescribeConfigsResourceResult {
         name,
         value: Some(level),
         read_only: false,
@@ -367,10 +367,10 @@ fn named_configs(
     kind: NamedKind,
     name: &str,
     wants: &DescribeOptions<'_>,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     if name.is_empty() {
         let message = "the resource has no name";
-        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
     let (known, own_source): (Vec<Setting>, _) = match kind {
         NamedKind::Group => (catalogue::groups().collect(), ConfigSource::Group),
@@ -386,8 +386,8 @@ fn named_configs(
     let cluster = shard.metadata().cluster();
     let own = cluster.named_configs(&owner);
     let known = known.into_iter();
-    let wanted = known.filter(|setting| wants.key(setting.row.name));
-    let described = wanted.map(|setting| {
+    let requested = known.filter(|setting| wants.key(setting.row.name));
+    let described = requested.map(|setting| {
         let row = setting.row;
         let default = row.defaults_from.first();
         let mut chain = default.map_or_else(Vec::new, |default| layers.chain(default));
@@ -406,12 +406,12 @@ fn named_configs(
 }
 
 /// Checks that `name` is this broker's id.
-pub(super) fn check_broker(shard: &Shard, name: &str) -> Result<(), Refusal> {
+pub(super) fn check_broker(shard: &Shard, name: &str) -> Result<(), Rejection> {
     if name.parse() == Ok(node_id(shard)) {
         return Ok(());
     }
     let message = format!("this is broker {}, not `{name}`", node_id(shard));
-    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Handles ListConfigResources. Version 0 lists client metrics only.
@@ -420,7 +420,7 @@ pub(crate) async fn list_config_resources(
     context: &RequestContext,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let wanted = match (context.version, request.resource_types.as_slice()) {
+    let requested = match (context.version, request.resource_types.as_slice()) {
         (0, _) => Ok(vec![ResourceType::ClientMetrics]),
         (_, []) => Ok(ResourceType::ALL.to_vec()),
         (_, types) => {
@@ -428,14 +428,14 @@ pub(crate) async fn list_config_resources(
             types.map(ResourceType::from_i8).collect()
         }
     };
-    let Ok(wanted) = wanted else {
+    let Ok(requested) = requested else {
         return ListConfigResourcesResponse {
             error_code: ErrorCode::UnsupportedVersion as i16,
             ..ListConfigResourcesResponse::default()
         };
     };
     let cluster = shard.metadata().cluster().clone();
-    let resources = wanted.into_iter().flat_map(|kind| {
+    let resources = requested.into_iter().flat_map(|kind| {
         names_of(&cluster, kind).map(move |resource_name| ConfigResource {
             resource_name,
             resource_type: kind as i8,

@@ -10,7 +10,7 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, Secret};
 use millrace_operations::operations::delegation_tokens::{IssuedToken, TokenAdmin};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use crate::context::RequestContext;
@@ -111,20 +111,20 @@ pub(crate) async fn describe_tokens(
 async fn run<T>(
     shard: &Shard,
     context: &RequestContext,
-    operation: impl AsyncFnOnce(TokenAdmin<'_>) -> Result<T, Refusal>,
+    operation: impl AsyncFnOnce(TokenAdmin<'_>) -> Result<T, Rejection>,
 ) -> Result<T, i16> {
     let caller = context.caller();
     let result = async { operation(TokenAdmin::new(shard, caller, context.login)?).await };
-    result.await.map_err(|Refusal { code, message, .. }| {
+    result.await.map_err(|Rejection { code, message, .. }| {
         millrace_log::debug!(%caller, reason = ?message, "refused a delegation token request");
         code as i16
     })
 }
 
-fn user_name(principal: TokenPrincipal) -> Result<String, Refusal> {
+fn user_name(principal: TokenPrincipal) -> Result<String, Rejection> {
     match principal.principal_type == USER {
         true => Ok(principal.principal_name),
-        false => Err(Refusal::new(
+        false => Err(Rejection::new(
             ErrorCode::InvalidPrincipalType,
             "the principal type must be User",
         )),

@@ -9,7 +9,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::cluster;
 use millrace_operations::operations::names::{self, TopicRef};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, ElectionKind, Partition};
 use millrace_shard::shard::Shard;
 
@@ -24,7 +24,7 @@ const UNCLEAN: i8 = 1;
 struct PartitionElection {
     topic: String,
     partition: i32,
-    log: Result<LogId, Refusal>,
+    log: Result<LogId, Rejection>,
 }
 
 /// Handles ElectLeaders. If the request names no partitions, the response lists only those that
@@ -45,11 +45,11 @@ pub(crate) async fn elect_leaders(
         }
     };
     let names_all = request.topic_partitions.is_none();
-    let wanted = match request.topic_partitions {
+    let requested = match request.topic_partitions {
         Some(topics) => named(shard, topics).await,
         None => needed(shard, kind).await,
     };
-    let logs: Vec<LogId> = wanted
+    let logs: Vec<LogId> = requested
         .iter()
         .filter_map(|it| it.log.as_ref().ok().copied())
         .collect();
@@ -61,12 +61,12 @@ pub(crate) async fn elect_leaders(
         topic,
         partition,
         log,
-    } in wanted
+    } in requested
     {
         pace.step().await;
         let result = log.and_then(|_| elected.next().expect("there is one outcome per partition"));
         let is_needless =
-            matches!(&result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
+            matches!(&result, Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded);
         if names_all && is_needless {
             continue;
         }
@@ -91,11 +91,11 @@ pub(crate) async fn elect_leaders(
 }
 
 async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<PartitionElection> {
-    let (mut wanted, mut pace) = (Vec::new(), shard.pace());
+    let (mut requested, mut pace) = (Vec::new(), shard.pace());
     for topic in topics {
         pace.steps(1 + topic.partitions.len()).await;
         let named = names::find(shard, TopicRef::Name(&topic.topic));
-        wanted.extend(topic.partitions.iter().map(|index| {
+        requested.extend(topic.partitions.iter().map(|index| {
             PartitionElection {
                 topic: topic.topic.clone(),
                 partition: *index,
@@ -106,7 +106,7 @@ async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<P
             }
         }));
     }
-    wanted
+    requested
 }
 
 /// Returns the partitions that need an election, according to this broker's metadata.
@@ -126,10 +126,10 @@ async fn needed(shard: &Shard, kind: ElectionKind) -> Vec<PartitionElection> {
         })
         .collect()
     };
-    let (mut wanted, mut pace) = (Vec::new(), shard.pace());
+    let (mut requested, mut pace) = (Vec::new(), shard.pace());
     for topic in cluster.topics() {
-        wanted.extend(needed(topic));
+        requested.extend(needed(topic));
         pace.steps(topic.partitions.len()).await;
     }
-    wanted
+    requested
 }

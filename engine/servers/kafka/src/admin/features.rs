@@ -16,7 +16,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_operations::coordinator::transactions::{TRANSACTION_VERSION, transaction_version};
 use millrace_operations::operations::cluster;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, FEATURE_LEVELS, QUEUES, TRANSACTIONS};
 use millrace_shard::shard::Shard;
 
@@ -117,7 +117,7 @@ pub(crate) fn with_features(
     response
 }
 
-fn check_group_features(cluster: &Cluster) -> Result<(), Refusal> {
+fn check_group_features(cluster: &Cluster) -> Result<(), Rejection> {
     cluster.check_feature_level(cluster.feature_level().max(QUEUES))
 }
 
@@ -131,11 +131,11 @@ pub(crate) async fn update_features(
     context: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let mut results: Vec<Result<(), Refusal>> = {
+    let mut results: Vec<Result<(), Rejection>> = {
         let cluster = shard.metadata().cluster();
         let updates = request.feature_updates.iter();
         updates
-            .map(|update| wanted(&cluster, update).map(drop))
+            .map(|update| requested(&cluster, update).map(drop))
             .collect()
     };
     let is_legal = results.iter().all(Result::is_ok);
@@ -169,10 +169,10 @@ async fn set(
     shard: &Shard,
     context: &RequestContext,
     update: &FeatureUpdateKey,
-) -> Result<(), Refusal> {
-    let wanted = wanted(&shard.metadata().cluster(), update)?;
+) -> Result<(), Rejection> {
+    let requested = requested(&shard.metadata().cluster(), update)?;
     let caller = context.caller();
-    match wanted {
+    match requested {
         Finalization::Unchanged => Ok(()),
         Finalization::FeatureLevel(level) => {
             cluster::set_feature_level(shard, &caller, level).await
@@ -191,14 +191,14 @@ enum Finalization {
     TransactionVersion(u8),
 }
 
-fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, Refusal> {
+fn requested(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, Rejection> {
     if update.feature == METADATA_VERSION {
         let message = format!(
             "`{METADATA_VERSION}` is always {METADATA_RELEASE}; the cluster's feature level is `{FEATURE}`"
         );
         return match update.max_version_level {
             METADATA_LEVEL => Ok(Finalization::Unchanged),
-            _ => Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message)),
+            _ => Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message)),
         };
     }
     if let Some((name, level)) = GROUP_FEATURES
@@ -209,7 +209,7 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
         let is_upgrade = !update.allow_downgrade && update.upgrade_type <= 1;
         if !is_upgrade || !(1..=*level).contains(&update.max_version_level) {
             let message = format!("`{name}` is always {level}");
-            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+            return Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message));
         }
         return check_group_features(cluster).map(|()| Finalization::Unchanged);
     }
@@ -221,25 +221,25 @@ fn wanted(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, 
     let level = level.ok_or_else(|| {
         let message =
             format!("`{TRANSACTION_VERSION}` must be from 0 to {LAST_TRANSACTION_VERSION}");
-        Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+        Rejection::new(ErrorCode::InvalidUpdateVersion, message)
     })?;
     cluster.check_feature_level(cluster.feature_level().max(TRANSACTIONS))?;
     Ok(Finalization::TransactionVersion(level))
 }
 
 /// Returns the requested level, if the cluster supports it.
-fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Refusal> {
+fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Rejection> {
     if update.feature != FEATURE {
         let message = format!(
             "`{}` is not a feature of this cluster; the features are `{FEATURE}`, `{METADATA_VERSION}`, `share.version`, `streams.version` and `{TRANSACTION_VERSION}`",
             update.feature
         );
-        return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+        return Err(Rejection::new(ErrorCode::InvalidUpdateVersion, message));
     }
     let level = u16::try_from(update.max_version_level).ok();
     let level = level.filter(|level| *level > 0).ok_or_else(|| {
         let message = format!("`{FEATURE}` cannot be disabled");
-        Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+        Rejection::new(ErrorCode::InvalidUpdateVersion, message)
     })?;
     cluster.check_feature_level(level)?;
     Ok(level)
@@ -267,18 +267,18 @@ mod tests {
 
     #[test]
     fn unknown_features_and_downgrades_are_rejected() {
-        let wanted = |feature: &str, max_version_level| {
+        let requested = |feature: &str, max_version_level| {
             let update = FeatureUpdateKey {
                 feature: feature.to_owned(),
                 max_version_level,
                 ..FeatureUpdateKey::default()
             };
-            wanted_level(&cluster(), &update).map_err(|refusal| refusal.code)
+            wanted_level(&cluster(), &update).map_err(|rejection| rejection.code)
         };
-        assert_eq!(wanted(FEATURE, 3), Ok(3));
-        assert_eq!(wanted(FEATURE, 1), Err(ErrorCode::FeatureUpdateFailed));
-        assert_eq!(wanted(FEATURE, 0), Err(ErrorCode::InvalidUpdateVersion));
-        let kraft_version = wanted("kraft.version", 1);
+        assert_eq!(requested(FEATURE, 3), Ok(3));
+        assert_eq!(requested(FEATURE, 1), Err(ErrorCode::FeatureUpdateFailed));
+        assert_eq!(requested(FEATURE, 0), Err(ErrorCode::InvalidUpdateVersion));
+        let kraft_version = requested("kraft.version", 1);
         assert_eq!(kraft_version, Err(ErrorCode::InvalidUpdateVersion));
     }
 
@@ -297,7 +297,7 @@ mod tests {
                 max_version_level,
                 ..FeatureUpdateKey::default()
             };
-            wanted(&cluster(), &update).map_err(|refusal| refusal.code)
+            requested(&cluster(), &update).map_err(|rejection| rejection.code)
         };
         assert_eq!(update(25), Ok(Finalization::Unchanged));
         assert_eq!(update(26), Err(ErrorCode::InvalidUpdateVersion));
@@ -305,10 +305,10 @@ mod tests {
 
     #[test]
     fn older_clients_see_no_minimum_level_of_zero() {
-        for (api_version, least) in [(3, 1), (4, 0)] {
+        for (api_version, min) in [(3, 1), (4, 0)] {
             let response = with_features(&cluster(), api_version, ApiVersionsResponse::default());
             let levels = response.supported_features.iter().map(|it| it.min_version);
-            assert_eq!(levels.min(), Some(least));
+            assert_eq!(levels.min(), Some(min));
         }
     }
 

@@ -12,7 +12,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, LogId, PartitionId};
 use millrace_operations::operations::directories::{self, ReplicaUse};
 use millrace_operations::operations::names::{self, TopicRef};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_shard::partition::Directory;
 use millrace_shard::shard::{Shard, partition_count};
@@ -28,13 +28,13 @@ pub(crate) async fn describe_log_dirs(
     _: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let wanted = wanted(shard, &request).await;
-    let logs = wanted.into_values().flatten();
+    let requested = requested(shard, &request).await;
+    let logs = requested.into_values().flatten();
     let replicas = match directories::measure(shard, logs).await {
         Ok(replicas) => replicas,
-        Err(refusal) => {
+        Err(rejection) => {
             return DescribeLogDirsResponse {
-                error_code: refusal.code as i16,
+                error_code: rejection.code as i16,
                 ..DescribeLogDirsResponse::default()
             };
         }
@@ -72,12 +72,12 @@ pub(crate) async fn alter_replica_log_dirs(
                     .ok()
                     .and_then(|it| it.partition(partition.partition_index).ok());
                 let log = log.ok_or_else(|| {
-                    Refusal::new(ErrorCode::UnknownTopicOrPartition, "unknown partition")
+                    Rejection::new(ErrorCode::UnknownTopicOrPartition, "unknown partition")
                 });
-                if let Err(refusal) =
+                if let Err(rejection) =
                     directories::move_replica(shard, &context.caller(), log, &dir.path).await
                 {
-                    partition.error_code = refusal.code as i16;
+                    partition.error_code = rejection.code as i16;
                 }
             }
             response.results.push(result);
@@ -89,11 +89,11 @@ pub(crate) async fn alter_replica_log_dirs(
 /// Builds the response to an unauthorized AlterReplicaLogDirs request.
 pub(crate) fn deny_alter_replica_log_dirs(
     request: &AlterReplicaLogDirsRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> AlterReplicaLogDirsResponse {
     let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
     AlterReplicaLogDirsResponse {
-        results: topics.map(|it| topic_result(it, refusal.code)).collect(),
+        results: topics.map(|it| topic_result(it, rejection.code)).collect(),
         ..Default::default()
     }
 }
@@ -113,7 +113,7 @@ fn topic_result(topic: &AlterReplicaLogDirTopic, code: ErrorCode) -> AlterReplic
 type PartitionsByTopic = BTreeMap<Arc<str>, BTreeSet<LogId>>;
 
 /// Returns the requested partitions that have a replica on this broker.
-async fn wanted(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsByTopic {
+async fn requested(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsByTopic {
     let cluster = shard.metadata().cluster().clone();
     let (mut wanted, mut pace) = (PartitionsByTopic::new(), shard.pace());
     let mut add = |topic: &ClusterTopic, partition: u32| {

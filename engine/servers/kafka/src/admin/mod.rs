@@ -22,9 +22,9 @@ mod users;
 mod voters;
 
 use millrace_model::{BrokerId, ErrorCode};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
-use super::distinct::doubles;
+use super::distinct::duplicates;
 
 pub(super) use acls::{
     create_acls, delete_acls, deny_create_acls, deny_delete_acls, describe_acls,
@@ -48,10 +48,10 @@ pub(super) use users::{alter_users, deny_alter_users, describe_users};
 pub(super) use voters::{add_voter, remove_voter};
 
 /// Converts a result to an error code and message.
-fn code_and_message(result: Result<(), Refusal>) -> (i16, Option<String>) {
+fn code_and_message(result: Result<(), Rejection>) -> (i16, Option<String>) {
     match result {
         Ok(()) => (ErrorCode::None as i16, None),
-        Err(refusal) => (refusal.code as i16, Some(refusal.message)),
+        Err(rejection) => (rejection.code as i16, Some(rejection.message)),
     }
 }
 
@@ -59,11 +59,11 @@ fn code_and_message(result: Result<(), Refusal>) -> (i16, Option<String>) {
 /// change is applied.
 fn assignments<'a>(
     assignments: impl Iterator<Item = &'a [i32]>,
-) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+) -> Result<Vec<Vec<BrokerId>>, Rejection> {
     let broker = |id: &i32| {
         let id = u32::try_from(*id).map_err(|_| {
             let message = format!("no broker has the id {id}");
-            Refusal::new(ErrorCode::InvalidReplicaAssignment, message)
+            Rejection::new(ErrorCode::InvalidReplicaAssignment, message)
         });
         id.map(BrokerId)
     };

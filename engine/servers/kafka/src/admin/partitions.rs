@@ -9,11 +9,11 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::{Intent, topics};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::batches::{in_batches, topics_per_batch};
-use super::{assignments, code_and_message, doubles};
+use super::{assignments, code_and_message, duplicates};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -26,10 +26,10 @@ pub(crate) async fn create_partitions(
     context: &RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let doubles = doubles(request.topics.iter().map(|topic| topic.name.as_str()));
+    let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
     let result = async |topic: &CreatePartitionsTopic| {
-        let result = match doubles.contains(topic.name.as_str()) {
-            true => Err(Refusal::new(
+        let result = match duplicates.contains(topic.name.as_str()) {
+            true => Err(Rejection::new(
                 ErrorCode::InvalidRequest,
                 "the topic is in the request twice",
             )),
@@ -56,7 +56,7 @@ async fn grow(
     context: &RequestContext,
     topic: &CreatePartitionsTopic,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let chosen = topic.assignments.as_ref();
     let chosen = chosen.map(|chosen| assignments(chosen.iter().map(|a| &a.broker_ids[..])));
     let caller = context.caller();
@@ -72,8 +72,8 @@ async fn grow(
             Ok(())
         }
         // An unknown topic or an invalid partition count takes precedence over this error.
-        Err(refusal) => topics::grow(shard, &caller, &topic.name, total, None, Intent::Rehearse)
+        Err(rejection) => topics::grow(shard, &caller, &topic.name, total, None, Intent::Rehearse)
             .await
-            .and(Err(refusal)),
+            .and(Err(rejection)),
     }
 }

@@ -10,7 +10,7 @@ use millrace_kafka::{
 };
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_operations::operations::cluster;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::quorum::{MemberReport, QuorumReport};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
@@ -34,8 +34,8 @@ pub(crate) async fn describe_quorum(
     }
     let report = match cluster::quorum(shard, &context.caller()).await {
         Ok(report) => report,
-        Err(refusal) => {
-            let (error_code, error_message) = code_and_message(Err(retriable(refusal)));
+        Err(rejection) => {
+            let (error_code, error_message) = code_and_message(Err(retriable(rejection)));
             return DescribeQuorumResponse {
                 error_code,
                 error_message,
@@ -107,10 +107,12 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
 
 /// Replaces `NOT_CONTROLLER`, which would make clients look for another controller. That is
 /// unnecessary here, because any broker accepts the request.
-pub(super) fn retriable(refusal: Refusal) -> Refusal {
-    match refusal.code {
-        ErrorCode::NotController => Refusal::new(ErrorCode::LeaderNotAvailable, refusal.message),
-        _ => refusal,
+pub(super) fn retriable(rejection: Rejection) -> Rejection {
+    match rejection.code {
+        ErrorCode::NotController => {
+            Rejection::new(ErrorCode::LeaderNotAvailable, rejection.message)
+        }
+        _ => rejection,
     }
 }
 
@@ -178,7 +180,7 @@ pub(crate) async fn unregister_broker(
             let caller = context.caller();
             cluster::unregister(shard, &caller, BrokerId(id)).await
         }
-        Err(_) => Err(Refusal::new(
+        Err(_) => Err(Rejection::new(
             ErrorCode::BrokerIdNotRegistered,
             format!("no broker has the id {}", request.broker_id),
         )),

@@ -7,7 +7,7 @@ use millrace_kafka::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaEntry, QuotaValue,
 };
 use millrace_operations::operations::{Intent, quotas};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::quota::{QuotaFilter, altered_quotas, entity_to_wire};
 use millrace_shard::shard::Shard;
 
@@ -24,10 +24,10 @@ pub(crate) async fn describe_client_quotas(
         .and_then(|filter| quotas::find(shard, &context.caller(), &filter));
     let found = match found {
         Ok(found) => found,
-        Err(refusal) => {
+        Err(rejection) => {
             return DescribeClientQuotasResponse {
-                error_code: refusal.code as i16,
-                error_message: Some(refusal.message),
+                error_code: rejection.code as i16,
+                error_message: Some(rejection.message),
                 entries: None,
                 ..DescribeClientQuotasResponse::default()
             };
@@ -63,7 +63,7 @@ pub(crate) async fn alter_client_quotas(
             Ok((entity, changes)) => {
                 quotas::alter(shard, &context.caller(), entity, changes, intent).await
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
         let (error_code, error_message) = code_and_message(altered);
         entries.push(AlterQuotaResult {
@@ -81,11 +81,11 @@ pub(crate) async fn alter_client_quotas(
 /// Builds the response to an unauthorized AlterClientQuotas request.
 pub(crate) fn deny_alter_client_quotas(
     request: &AlterClientQuotasRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> AlterClientQuotasResponse {
     let entries = request.entries.iter().map(|entry| AlterQuotaResult {
-        error_code: refusal.code as i16,
-        error_message: Some(refusal.message.clone()),
+        error_code: rejection.code as i16,
+        error_message: Some(rejection.message.clone()),
         entity: entry.entity.clone(),
     });
     AlterClientQuotasResponse {

@@ -12,7 +12,7 @@ use millrace_kafka::{
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_operations::operations::cluster;
 use millrace_operations::operations::names::{self, ResolvedTopic, TopicRef};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, Partition};
 use millrace_shard::join::all;
 use millrace_shard::shard::Shard;
@@ -23,7 +23,7 @@ use crate::context::RequestContext;
 
 /// Maximum commands in flight per request: enough to share writes to the metadata log, without
 /// starving other clients.
-const COMMANDS_AT_A_TIME: usize = 64;
+const MAX_CONCURRENT_COMMANDS: usize = 64;
 
 /// Handles AlterPartitionReassignments. Each partition's reassignment is started or cancelled
 /// independently.
@@ -47,12 +47,12 @@ pub(crate) async fn alter_partition_reassignments(
     while changes.peek().is_some() {
         results.extend(
             all(
-                changes.by_ref().take(COMMANDS_AT_A_TIME),
-                COMMANDS_AT_A_TIME,
+                changes.by_ref().take(MAX_CONCURRENT_COMMANDS),
+                MAX_CONCURRENT_COMMANDS,
             )
             .await,
         );
-        pace.steps(COMMANDS_AT_A_TIME).await;
+        pace.steps(MAX_CONCURRENT_COMMANDS).await;
     }
     drop(changes);
     let mut results = results.into_iter();
@@ -83,10 +83,10 @@ pub(crate) async fn alter_partition_reassignments(
 async fn reassign(
     shard: &Shard,
     context: &RequestContext,
-    named: &Result<ResolvedTopic, Refusal>,
+    named: &Result<ResolvedTopic, Rejection>,
     partition: &ReassignablePartition,
     may_resize: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let named = named.as_ref().map_err(Clone::clone)?;
     let log = named.partition(partition.partition_index)?;
     let target = partition.replicas.as_deref();
@@ -99,11 +99,11 @@ async fn reassign(
 
 /// Rejects a change of the replication factor. Replicas being added by an ongoing reassignment are
 /// not counted.
-fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Refusal> {
+fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Rejection> {
     let present = partition.replicas.len() - partition.adding.len();
     match target.len() == present {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(Rejection::new(
             ErrorCode::InvalidReplicationFactor,
             format!(
                 "the partition has {present} replicas and would have {}",
@@ -183,7 +183,7 @@ mod tests {
             ..Partition::default()
         };
         assert!(check_size(&moving, &ids(&[3, 2])).is_ok());
-        let refused = check_size(&moving, &ids(&[3, 2, 1])).map_err(|refusal| refusal.code);
-        assert_eq!(refused, Err(ErrorCode::InvalidReplicationFactor));
+        let rejected = check_size(&moving, &ids(&[3, 2, 1])).map_err(|rejection| rejection.code);
+        assert_eq!(rejected, Err(ErrorCode::InvalidReplicationFactor));
     }
 }

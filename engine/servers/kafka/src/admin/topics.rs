@@ -15,13 +15,13 @@ use millrace_kafka::{
     DeleteTopicsResponse,
 };
 use millrace_model::{ErrorCode, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 
 use super::batches::{in_batches, topics_per_batch};
 use super::configs::topic_entries;
-use super::{assignments, code_and_message, doubles};
+use super::{assignments, code_and_message, duplicates};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -41,11 +41,11 @@ pub(crate) async fn create_topics(
     context: &RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let doubles = doubles(request.topics.iter().map(|topic| topic.name.as_str()));
+    let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.as_str()));
     let layers = (context.version >= FIRST_WITH_SETTINGS).then(|| Layers::of(shard));
     let result = async |topic: &CreatableTopic| {
-        let created = match doubles.contains(topic.name.as_str()) {
-            true => Err(Refusal::new(
+        let created = match duplicates.contains(topic.name.as_str()) {
+            true => Err(Rejection::new(
                 ErrorCode::InvalidRequest,
                 format!("topic `{}` is in the request twice", topic.name),
             )),
@@ -60,10 +60,10 @@ pub(crate) async fn create_topics(
                 .await
             }
         };
-        created.unwrap_or_else(|refusal| CreatableTopicResult {
+        created.unwrap_or_else(|rejection| CreatableTopicResult {
             name: topic.name.clone(),
-            error_code: refusal.code as i16,
-            error_message: Some(refusal.message),
+            error_code: rejection.code as i16,
+            error_message: Some(rejection.message),
             ..CreatableTopicResult::default()
         })
     };
@@ -86,23 +86,23 @@ async fn create(
     layers: Option<&Layers>,
     topic: &CreatableTopic,
     validate_only: bool,
-) -> Result<CreatableTopicResult, Refusal> {
+) -> Result<CreatableTopicResult, Rejection> {
     let caller = context.caller();
     topics::may_create(&caller, &topic.name)?;
     let settings = settings_of(topic);
     let prepared = settings.and_then(|settings| Ok((placement_of(topic)?, settings)));
     let (placement, settings) =
-        prepared.map_err(|refusal| topics::name_first(shard, &topic.name, refusal))?;
+        prepared.map_err(|rejection| topics::name_first(shard, &topic.name, rejection))?;
     let is_override: HashSet<String> = settings.iter().map(|(name, _)| name.clone()).collect();
     let name = topic.name.clone();
-    let wanted = NewTopic {
+    let requested = NewTopic {
         name,
         placement,
         settings,
     };
     let intent = Intent::of(validate_only);
     context.admit_change(intent, CREATE_KNOWS_QUOTA)?;
-    let created = topics::create(shard, &caller, wanted, intent).await?;
+    let created = topics::create(shard, &caller, requested, intent).await?;
     context.has_changed(intent, CREATE_KNOWS_QUOTA, created.partitions);
     let includes_settings = caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name));
     let is_override = |name: &str| is_override.contains(name);
@@ -136,14 +136,14 @@ async fn create(
     })
 }
 
-fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
-    let refuse = |code, message: String| Err(Refusal::new(code, message));
+fn placement_of(topic: &CreatableTopic) -> Result<Placement, Rejection> {
+    let reject = |code, message: String| Err(Rejection::new(code, message));
     if !topic.assignments.is_empty() {
         if topic.num_partitions != BROKER_DEFAULT
             || i32::from(topic.replication_factor) != BROKER_DEFAULT
         {
             let message = "a replica assignment cannot be combined with a partition count or replication factor".to_owned();
-            return refuse(ErrorCode::InvalidRequest, message);
+            return reject(ErrorCode::InvalidRequest, message);
         }
         let mut indexes: Vec<i32> = topic
             .assignments
@@ -154,7 +154,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
         if !(0..).zip(&indexes).all(|(at, index)| at == *index) {
             let message =
                 "the partitions of an assignment must be numbered 0, 1, 2 and so on".to_owned();
-            return refuse(ErrorCode::InvalidReplicaAssignment, message);
+            return reject(ErrorCode::InvalidReplicaAssignment, message);
         }
         let mut chosen: Vec<_> = topic.assignments.iter().collect();
         chosen.sort_unstable_by_key(|a| a.partition_index);
@@ -163,21 +163,25 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
     }
     let replication = match i32::from(topic.replication_factor) {
         BROKER_DEFAULT => None,
-        wanted => {
-            let number = usize::try_from(wanted).ok().filter(|wanted| *wanted > 0);
+        requested => {
+            let number = usize::try_from(requested)
+                .ok()
+                .filter(|requested| *requested > 0);
             Some(number.ok_or_else(|| {
-                let message = format!("a partition must have at least 1 replica, not {wanted}");
-                Refusal::new(ErrorCode::InvalidReplicationFactor, message)
+                let message = format!("a partition must have at least 1 replica, not {requested}");
+                Rejection::new(ErrorCode::InvalidReplicationFactor, message)
             })?)
         }
     };
     let partitions = match topic.num_partitions {
         BROKER_DEFAULT => None,
-        wanted => {
-            let number = u32::try_from(wanted).ok().filter(|wanted| *wanted > 0);
+        requested => {
+            let number = u32::try_from(requested)
+                .ok()
+                .filter(|requested| *requested > 0);
             Some(number.ok_or_else(|| {
-                let message = format!("a topic must have at least 1 partition, not {wanted}");
-                Refusal::new(ErrorCode::InvalidPartitions, message)
+                let message = format!("a topic must have at least 1 partition, not {requested}");
+                Rejection::new(ErrorCode::InvalidPartitions, message)
             })?)
         }
     };
@@ -188,13 +192,13 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Refusal> {
 }
 
 /// Returns the requested settings. If a setting appears twice, the last value wins.
-fn settings_of(topic: &CreatableTopic) -> Result<Vec<(String, String)>, Refusal> {
+fn settings_of(topic: &CreatableTopic) -> Result<Vec<(String, String)>, Rejection> {
     let configs = topic.configs.iter();
     let settings = configs.map(|config| match &config.value {
         Some(value) => Ok((config.name.clone(), value.clone())),
         None => {
             let message = format!("`{}` has no value", config.name);
-            Err(Refusal::new(ErrorCode::InvalidConfig, message))
+            Err(Rejection::new(ErrorCode::InvalidConfig, message))
         }
     });
     let settings: Result<BTreeMap<_, _>, _> = settings.collect();
@@ -221,16 +225,16 @@ pub(crate) async fn delete_topics(
         let known = topic_ref(topic).and_then(|requested| names::find(shard, requested));
         known.map(|known| known.id).map_err(|_| key_of(topic))
     };
-    let doubles = doubles(wanted.iter().map(meant));
+    let duplicates = duplicates(wanted.iter().map(meant));
     let result = async |topic: DeleteTopicState, partitions: u32| {
-        let result = match doubles.contains(&meant(&topic)) {
-            true => Err(Refusal::new(
+        let result = match duplicates.contains(&meant(&topic)) {
+            true => Err(Rejection::new(
                 ErrorCode::InvalidRequest,
                 "the topic is in the request twice",
             )),
             false => match topic_ref(&topic) {
                 Ok(requested) => delete(shard, context, requested, partitions).await,
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
         };
         let (name, topic_id) = match &result {
@@ -262,7 +266,7 @@ async fn delete(
     context: &RequestContext,
     topic_ref: TopicRef<'_>,
     partitions: u32,
-) -> Result<(String, TopicId), Refusal> {
+) -> Result<(String, TopicId), Rejection> {
     context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
     let deleted = topics::delete(shard, &context.caller(), topic_ref).await?;
     context.has_changed(Intent::Make, DELETE_KNOWS_QUOTA, partitions);
@@ -270,15 +274,15 @@ async fn delete(
 }
 
 /// Returns the topic's name or id. Exactly one must be given.
-fn topic_ref(topic: &DeleteTopicState) -> Result<TopicRef<'_>, Refusal> {
-    let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+fn topic_ref(topic: &DeleteTopicState) -> Result<TopicRef<'_>, Rejection> {
+    let reject = |message: &str| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     match &topic.name {
         Some(_) if topic.topic_id != TopicId::default() => {
-            refuse("specify a topic name or a topic ID, not both")
+            reject("specify a topic name or a topic ID, not both")
         }
         Some(name) => Ok(TopicRef::Name(name)),
         None if topic.topic_id == TopicId::default() => {
-            refuse("specify a topic name or a topic ID")
+            reject("specify a topic name or a topic ID")
         }
         None => Ok(TopicRef::Id(topic.topic_id)),
     }

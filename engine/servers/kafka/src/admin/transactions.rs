@@ -33,13 +33,13 @@ pub(crate) async fn list_transactions(
         request.duration_filter,
         request.transactional_id_pattern.as_deref(),
     );
-    let refused = |code: ErrorCode| ListTransactionsResponse {
+    let rejected = |code: ErrorCode| ListTransactionsResponse {
         error_code: code as i16,
         ..Default::default()
     };
     let (filter, unknown_state_filters) = match filter {
         Ok(filter) => filter,
-        Err(code) => return refused(code),
+        Err(code) => return rejected(code),
     };
     let entry = |listed: millrace_transactions::ListedTransaction| ListedTransaction {
         transactional_id: listed.transactional_id,
@@ -52,9 +52,9 @@ pub(crate) async fn list_transactions(
             transaction_states: shard.pace().map(listed, entry).await,
             ..Default::default()
         },
-        Err(refusal) => {
-            millrace_log::debug!(%refusal, "transactions cannot be listed");
-            refused(ErrorCode::CoordinatorLoadInProgress)
+        Err(rejection) => {
+            millrace_log::debug!(refusal = %rejection, "transactions cannot be listed");
+            rejected(ErrorCode::CoordinatorLoadInProgress)
         }
     }
 }
@@ -126,7 +126,7 @@ pub(crate) fn authorize_describe_transactions(
     request: &mut DescribeTransactionsRequest,
 ) -> Verdict {
     let denied = guard::take(&mut request.transactional_ids, |id| {
-        caller.has_right(Operation::Describe, Resource::transactional_id(id))
+        caller.has_permission(Operation::Describe, Resource::transactional_id(id))
     });
     let transaction_states = guard::each(denied, |transactional_id| DescribedTransaction {
         error_code: ErrorCode::TransactionalIdAuthorizationFailed as i16,

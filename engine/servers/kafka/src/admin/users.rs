@@ -10,11 +10,11 @@ use millrace_kafka::{
 };
 use millrace_model::ErrorCode;
 use millrace_operations::operations::users::{self, Login};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::credentials::validate;
 use millrace_shard::shard::Shard;
 
-use super::{code_and_message, doubles};
+use super::{code_and_message, duplicates};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -28,17 +28,17 @@ pub(crate) async fn describe_users(
     let caller = context.caller();
     let named = request.users.unwrap_or_default();
     let named: Vec<String> = named.into_iter().map(|user| user.name).collect();
-    let doubles = doubles(named.iter().cloned());
+    let duplicates = duplicates(named.iter().cloned());
     let names = match named.is_empty() {
         true => users::names(shard, &caller),
         false => Ok(distinct(named, String::clone).collect()),
     };
     let names = match names {
         Ok(names) => names,
-        Err(refusal) => {
+        Err(rejection) => {
             return DescribeUserScramCredentialsResponse {
-                error_code: refusal.code as i16,
-                error_message: Some(refusal.message),
+                error_code: rejection.code as i16,
+                error_message: Some(rejection.message),
                 ..DescribeUserScramCredentialsResponse::default()
             };
         }
@@ -46,7 +46,7 @@ pub(crate) async fn describe_users(
     let results = names.into_iter().map(|user| {
         // The request was already authorized as a whole.
         let logins = users::logins(shard, &caller, &user).unwrap_or_default();
-        let (code, why) = match (doubles.contains(&user), logins.is_empty()) {
+        let (code, reason) = match (duplicates.contains(&user), logins.is_empty()) {
             (true, _) => (
                 ErrorCode::DuplicateResource,
                 Some("the user is in the request twice"),
@@ -58,7 +58,7 @@ pub(crate) async fn describe_users(
         DescribeUserScramCredentialsResult {
             user,
             error_code: code as i16,
-            error_message: why.map(str::to_owned),
+            error_message: reason.map(str::to_owned),
             credential_infos: logins.map(credential_to_wire).collect(),
         }
     });
@@ -86,7 +86,7 @@ pub(crate) async fn alter_users(
     for (user, changes) in validate(&request) {
         let altered = match changes {
             Ok(changes) => users::alter(shard, &context.caller(), &user, changes).await,
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
         let (error_code, error_message) = code_and_message(altered);
         results.push(AlterUserScramCredentialsResult {
@@ -104,15 +104,15 @@ pub(crate) async fn alter_users(
 /// Builds the response to an unauthorized AlterUserScramCredentials request.
 pub(crate) fn deny_alter_users(
     request: &AlterUserScramCredentialsRequest,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> AlterUserScramCredentialsResponse {
     let upserted = request.upsertions.iter().map(|user| &user.name);
     let deleted = request.deletions.iter().map(|user| &user.name);
     let users = distinct(upserted.chain(deleted), |name| *name);
     let result = |user: &String| AlterUserScramCredentialsResult {
         user: user.clone(),
-        error_code: refusal.code as i16,
-        error_message: Some(refusal.message.clone()),
+        error_code: rejection.code as i16,
+        error_message: Some(rejection.message.clone()),
     };
     AlterUserScramCredentialsResponse {
         results: users.map(result).collect(),

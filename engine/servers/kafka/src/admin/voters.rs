@@ -10,7 +10,7 @@ use millrace_kafka::{
 };
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_operations::operations::cluster;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::VoterChange;
 use millrace_replication::quorum::QuorumReport;
 use millrace_shard::shard::Shard;
@@ -36,7 +36,7 @@ pub(crate) async fn add_voter(
         let report = cluster::quorum(shard, &context.caller()).await?;
         if is_voter(&report, broker) {
             let message = format!("broker {broker} is already a voter");
-            return Err(Refusal::new(ErrorCode::DuplicateVoter, message));
+            return Err(Rejection::new(ErrorCode::DuplicateVoter, message));
         }
         let nodes = nodes(shard, context, &report);
         if let Some(node) = nodes.iter().find(|it| it.node_id == request.voter_id)
@@ -48,7 +48,7 @@ pub(crate) async fn add_voter(
             let message = format!(
                 "name no listeners, or those that DescribeQuorum reports for broker {broker}"
             );
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
         cluster::change_voters(shard, &context.caller(), VoterChange::Add(broker)).await
     };
@@ -75,7 +75,7 @@ pub(crate) async fn remove_voter(
         )?;
         if !is_voter(&cluster::quorum(shard, &context.caller()).await?, broker) {
             let message = format!("broker {broker} is not a voter");
-            return Err(Refusal::new(ErrorCode::VoterNotFound, message));
+            return Err(Rejection::new(ErrorCode::VoterNotFound, message));
         }
         cluster::change_voters(shard, &context.caller(), VoterChange::Remove(broker)).await
     };
@@ -93,15 +93,15 @@ fn identify(
     cluster: Option<&str>,
     voter: i32,
     directory: TopicId,
-) -> Result<BrokerId, Refusal> {
+) -> Result<BrokerId, Rejection> {
     let own = cluster_id(shard);
     if cluster.is_some_and(|it| it != own) {
         let message = format!("the id of this cluster is {own}");
-        return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
+        return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
     }
     match u32::try_from(voter) {
         Ok(id) if directory == TopicId([0; 16]) => Ok(BrokerId(id)),
-        _ => Err(Refusal::new(
+        _ => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             "name a voter by its broker id and the directory id AAAAAAAAAAAAAAAAAAAAAA",
         )),

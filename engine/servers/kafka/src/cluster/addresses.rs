@@ -50,7 +50,7 @@ pub(crate) fn known_brokers(shard: &Shard, context: &RequestContext) -> Vec<Know
             port,
             rack: broker.rack.clone(),
             is_fenced: broker.state == BrokerState::Fenced,
-            has_just_gone: shard.presence().has_just_gone(broker.id),
+            has_just_gone: shard.presence().was_recently_fenced(broker.id),
         })
     };
     cluster.brokers().filter_map(known).collect()

@@ -171,36 +171,36 @@ async fn by_name(
     left_to_create: &mut usize,
 ) -> MetadataResponseTopic {
     if !may_describe(&context.caller(), &name) {
-        return refused(name, ErrorCode::TopicAuthorizationFailed);
+        return rejected(name, ErrorCode::TopicAuthorizationFailed);
     }
     if let Some(topic) = known(shard, &name) {
         return topic;
     }
     if !is_legal(&name) {
-        return refused(name, ErrorCode::InvalidTopicException);
+        return rejected(name, ErrorCode::InvalidTopicException);
     }
     if !may_create || is_internal_topic(&name) || name == KAFKA_METADATA {
-        return refused(name, ErrorCode::UnknownTopicOrPartition);
+        return rejected(name, ErrorCode::UnknownTopicOrPartition);
     }
     let Some(left) = left_to_create.checked_sub(1) else {
-        return refused(name, ErrorCode::LeaderNotAvailable);
+        return rejected(name, ErrorCode::LeaderNotAvailable);
     };
     *left_to_create = left;
     match create(shard, context, name.clone()).await {
         // Another client may have created the topic first.
         Ok(()) | Err(ErrorCode::TopicAlreadyExists) => {
-            known(shard, &name).unwrap_or_else(|| refused(name, ErrorCode::LeaderNotAvailable))
+            known(shard, &name).unwrap_or_else(|| rejected(name, ErrorCode::LeaderNotAvailable))
         }
         // Names reserved for Kafka's controllers are reported as unknown topics.
-        Err(ErrorCode::InvalidRequest) => refused(name, ErrorCode::UnknownTopicOrPartition),
-        Err(code) => refused(name, code),
+        Err(ErrorCode::InvalidRequest) => rejected(name, ErrorCode::UnknownTopicOrPartition),
+        Err(code) => rejected(name, code),
     }
 }
 
 /// Authorizes an explicitly requested topic and logs a denial. A client that is denied here sends
 /// no further requests, so this is the only denial that can be logged.
 fn may_describe(caller: &Caller<'_>, topic: &str) -> bool {
-    caller.has_right(Operation::Describe, Resource::topic(topic))
+    caller.has_permission(Operation::Describe, Resource::topic(topic))
 }
 
 async fn create(shard: &Shard, context: &RequestContext, name: String) -> Result<(), ErrorCode> {
@@ -209,7 +209,7 @@ async fn create(shard: &Shard, context: &RequestContext, name: String) -> Result
     let admitted = context.admit_change(Intent::Make, i16::MIN);
     admitted.map_err(|_| ErrorCode::LeaderNotAvailable)?;
     let created = topics::create(shard, &caller, wanted, Intent::Make).await;
-    let created = created.map_err(|refusal| refusal.code)?;
+    let created = created.map_err(|rejection| rejection.code)?;
     context.has_changed(Intent::Make, i16::MIN, created.partitions);
     Ok(())
 }
@@ -220,7 +220,7 @@ fn known(shard: &Shard, name: &str) -> Option<MetadataResponseTopic> {
     Some(describe(&cluster, topic))
 }
 
-fn refused(name: String, code: ErrorCode) -> MetadataResponseTopic {
+fn rejected(name: String, code: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code: code as i16,
         is_internal: is_internal_topic(&name),

@@ -13,7 +13,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 use millrace_operations::coordinator::groups::Groups;
 use millrace_operations::operations::Caller;
 use millrace_operations::operations::transactions;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
@@ -220,7 +220,7 @@ async fn coordinator(
             let found = transactions::coordinator_of(shard, &context.caller(), &key).await;
             at(shard, context, found)
         }
-        _ => Err(Refusal::new(
+        _ => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             "only groups and transactions have coordinators here",
         )),
@@ -233,13 +233,13 @@ async fn coordinator(
             port,
             ..Default::default()
         },
-        Err(refusal) => Coordinator {
+        Err(rejection) => Coordinator {
             key,
             node_id: NO_BROKER,
             host: String::new(),
             port: -1,
-            error_code: refusal.code as i16,
-            error_message: Some(refusal.message),
+            error_code: rejection.code as i16,
+            error_message: Some(rejection.message),
         },
     }
 }
@@ -248,16 +248,17 @@ async fn coordinator(
 fn at(
     shard: &Shard,
     context: &RequestContext,
-    found: Result<BrokerId, Refusal>,
-) -> Result<(BrokerId, (String, i32)), Refusal> {
-    let broker = found
-        .map_err(|refusal| Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message))?;
+    found: Result<BrokerId, Rejection>,
+) -> Result<(BrokerId, (String, i32)), Rejection> {
+    let broker = found.map_err(|rejection| {
+        Rejection::new(ErrorCode::CoordinatorNotAvailable, rejection.message)
+    })?;
     let unknown = || {
         let message = format!(
             "broker {broker} has no listener {}",
             context.listener.name()
         );
-        Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+        Rejection::new(ErrorCode::CoordinatorNotAvailable, message)
     };
     let address = address_of(shard, context, broker).ok_or_else(unknown)?;
     Ok((broker, address))
@@ -277,38 +278,38 @@ pub(super) fn authorize_find_coordinator(
     if request.coordinator_keys.is_empty() {
         return match may_find(&request.key) {
             Ok(()) => guard::allow(),
-            Err(refusal) => guard::refuse(FindCoordinatorResponse {
-                error_code: refusal.code as i16,
-                error_message: Some(refusal.message),
+            Err(rejection) => guard::reject(FindCoordinatorResponse {
+                error_code: rejection.code as i16,
+                error_message: Some(rejection.message),
                 node_id: -1,
                 port: -1,
                 ..Default::default()
             }),
         };
     }
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     request.coordinator_keys.retain(|key| match may_find(key) {
         Ok(()) => true,
-        Err(refusal) => {
-            refused.push(Coordinator {
+        Err(rejection) => {
+            rejected.push(Coordinator {
                 key: key.clone(),
                 node_id: -1,
                 port: -1,
-                error_code: refusal.code as i16,
-                error_message: Some(refusal.message),
+                error_code: rejection.code as i16,
+                error_message: Some(rejection.message),
                 ..Default::default()
             });
             false
         }
     });
-    let refusals = FindCoordinatorResponse {
-        coordinators: refused,
+    let rejections = FindCoordinatorResponse {
+        coordinators: rejected,
         ..Default::default()
     };
     // With no keys left, the request would look like an earlier version.
     match request.coordinator_keys.is_empty() {
-        true => guard::refuse(refusals),
-        false => guard::withhold(refusals),
+        true => guard::reject(rejections),
+        false => guard::withhold(rejections),
     }
 }
 

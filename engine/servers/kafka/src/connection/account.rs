@@ -103,7 +103,7 @@ impl ConnectionStats {
     }
 
     /// Takes the account for the next shard, including the bytes transferred on this one.
-    pub(super) fn carry(&mut self, socket: &TcpConnection) -> Self {
+    pub(super) fn take_for_handoff(&mut self, socket: &TcpConnection) -> Self {
         let (received, sent) = self.elsewhere;
         Self {
             elsewhere: (received + socket.received(), sent + socket.sent()),
@@ -123,7 +123,7 @@ pub(crate) async fn connected(shard: &Rc<Shard>) -> Vec<Connected> {
         if let Some(connection) = connection.upgrade() {
             entries.push(connection.describe());
         }
-        time_slice.go_on().await;
+        time_slice.proceed().await;
     }
     entries
 }

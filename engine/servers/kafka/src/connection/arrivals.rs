@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 
 /// Counts the requests that arrive on a connection.
 #[derive(Debug, Default)]
@@ -14,18 +14,18 @@ pub(super) struct Arrivals {
     others: Cell<u64>,
     /// Whether the client has stopped sending or disconnected.
     has_ended: Cell<bool>,
-    came: Notice,
+    came: Notify,
 }
 
 impl Arrivals {
     /// Records a request other than Fetch. Also used to make waiting requests complete soon.
     pub(super) fn note(&self) {
         self.others.set(self.others.get() + 1);
-        self.note_fetch();
+        self.record_fetch();
     }
 
     /// Records a Fetch.
-    pub(super) fn note_fetch(&self) {
+    pub(super) fn record_fetch(&self) {
         self.count.set(self.count.get() + 1);
         self.came.notify();
     }
@@ -61,14 +61,14 @@ impl LaterRequests {
     }
 
     /// Resolves once a later request has arrived.
-    pub(crate) async fn came(self) {
+    pub(crate) async fn arrived(self) {
         self.until(|arrivals| arrivals.count.get() != self.seen)
             .await;
     }
 
     /// Resolves once a later request other than Fetch has arrived. A client that pipelines Fetch
     /// requests can wait for both.
-    pub(crate) async fn other_than_fetch_came(self) {
+    pub(crate) async fn non_fetch_arrived(self) {
         self.until(|arrivals| arrivals.others.get() != self.seen_others)
             .await;
     }
@@ -94,22 +94,22 @@ mod tests {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.note();
         let behind = arrivals.behind();
-        let mut came = std::pin::pin!(behind.clone().came());
+        let mut came = std::pin::pin!(behind.clone().arrived());
         assert!(block_on(poll_once(&mut came)).is_none());
         arrivals.note();
         assert!(block_on(poll_once(&mut came)).is_some());
-        let late = block_on(poll_once(behind.came()));
+        let late = block_on(poll_once(behind.arrived()));
         assert!(late.is_some(), "a late waiter is woken immediately");
     }
 
     #[test]
     fn a_pipelined_fetch_does_not_complete_a_waiting_fetch() {
         let arrivals = Rc::<Arrivals>::default();
-        arrivals.note_fetch();
+        arrivals.record_fetch();
         let behind = arrivals.behind();
-        let mut other = std::pin::pin!(behind.clone().other_than_fetch_came());
-        arrivals.note_fetch();
-        assert!(block_on(poll_once(behind.came())).is_some());
+        let mut other = std::pin::pin!(behind.clone().non_fetch_arrived());
+        arrivals.record_fetch();
+        assert!(block_on(poll_once(behind.arrived())).is_some());
         assert!(block_on(poll_once(&mut other)).is_none());
         arrivals.note();
         assert!(block_on(poll_once(&mut other)).is_some());

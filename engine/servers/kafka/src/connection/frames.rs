@@ -24,7 +24,7 @@ use millrace_shard::stall::{HeldMemory, Watch};
 
 use super::ProduceBuffers;
 use crate::KafkaShard;
-use crate::groups::speaks_for_itself;
+use crate::groups::is_single_member_api;
 use crate::listener::{ServedListener, TlsMismatch};
 
 /// Bytes per read while the frame length is unknown: enough for several requests without records.
@@ -186,7 +186,7 @@ impl<'a> Frames<'a> {
 
     /// Returns the next frame, or `None` at the end of the stream.
     pub(super) async fn next(&mut self, sender: Sender) -> Result<Option<Frame>, ReadEnd> {
-        self.time_slice.go_on().await;
+        self.time_slice.proceed().await;
         while self.pending.len() < PREFIX_LEN {
             match self.pending.is_empty() {
                 true => self.release_buffer(),
@@ -218,7 +218,7 @@ impl<'a> Frames<'a> {
         }
         let (bytes, memory) = self.body(len).await?;
         self.watch.done();
-        self.socket.note_read(len);
+        self.socket.record_read(len);
         let received = (PREFIX_LEN + len) as u64;
         self.shard.metrics().add(Counter::KafkaBytesIn, received);
         Ok(Some(Frame {
@@ -261,15 +261,15 @@ impl<'a> Frames<'a> {
     }
 
     fn take_prefix(&mut self, sender: Sender) -> Result<usize, ReadEnd> {
-        let stated = self.pending.get_i32();
+        let declared = self.pending.get_i32();
         let limit = self.shard.config().socket_request_max_bytes.as_usize();
         let limit = match sender {
             Sender::Known => limit,
             Sender::Unauthenticated => limit.min(MAX_UNAUTHENTICATED_LEN),
         };
-        match usize::try_from(stated) {
+        match usize::try_from(declared) {
             Ok(len) if len <= limit => Ok(len),
-            _ => Err(ReadEnd::Length(stated)),
+            _ => Err(ReadEnd::Length(declared)),
         }
     }
 
@@ -411,7 +411,7 @@ impl<'a> Frames<'a> {
             if let Some(read) = read {
                 self.is_drained = read < len + ahead;
                 self.watch.moved(read);
-                self.time_slice.go_on().await;
+                self.time_slice.proceed().await;
                 return Ok(read);
             }
             if body.is_none() && self.pending.is_empty() {
@@ -442,7 +442,7 @@ fn check_length(prefix: &[u8], len: usize) -> Result<(), ReadEnd> {
     let longest = match ApiKey::from_key(api) {
         // These carry records, or the assignments of a whole group.
         Some(ApiKey::Produce | ApiKey::SyncGroup) => len,
-        Some(api) if speaks_for_itself(api) => MAX_MEMBER_REQUEST_LEN,
+        Some(api) if is_single_member_api(api) => MAX_MEMBER_REQUEST_LEN,
         _ => MAX_LEN_WITHOUT_RECORDS,
     };
     match len <= longest {

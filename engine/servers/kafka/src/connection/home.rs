@@ -34,7 +34,7 @@ use crate::share::{self, ConnectionSessions};
 
 /// After this many moves a connection may only return to the shard that accepted it, so that a
 /// client that alternates between shards eventually stays on one.
-const MOST_MOVES: u8 = 4;
+const MAX_MOVES: u8 = 4;
 
 /// The number of owners from which a Fetch is wide: it gains little from being served by one of
 /// them.
@@ -51,7 +51,7 @@ pub(crate) struct Handoff {
     /// Bytes read but not yet processed.
     pub(super) unserved: BytesMut,
     /// Whether heartbeat responses to this client may be held.
-    pub(super) is_patient: bool,
+    pub(super) tolerates_holds: bool,
     /// Whether the client has a fetch session, which exists on this shard only.
     pub(super) has_session: bool,
     /// Created at the first share request.
@@ -72,7 +72,7 @@ impl Handoff {
             origin,
             permit: Some(permit),
             unserved: BytesMut::new(),
-            is_patient: false,
+            tolerates_holds: false,
             has_session: false,
             share_sessions: None,
             moves: 0,
@@ -89,7 +89,7 @@ impl Handoff {
     }
 
     pub(super) fn may_move(&self, from: ShardId) -> bool {
-        self.moves < MOST_MOVES || from != self.origin
+        self.moves < MAX_MOVES || from != self.origin
     }
 
     /// Takes the state for a move to another shard.
@@ -99,12 +99,12 @@ impl Handoff {
             origin: self.origin,
             permit: self.permit.take(),
             unserved,
-            is_patient: self.is_patient,
+            tolerates_holds: self.tolerates_holds,
             has_session: false,
             share_sessions: self.share_sessions.take(),
             moves: self.moves + 1,
             login: std::mem::take(&mut self.login),
-            account: self.account.carry(socket),
+            account: self.account.take_for_handoff(socket),
         }
     }
 }
@@ -127,7 +127,7 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
         {
             Some(handoff.origin)
         }
-        _ if handoff.moves >= MOST_MOVES => None,
+        _ if handoff.moves >= MAX_MOVES => None,
         Request::Produce(produce)
             if !handoff.has_session && shard.service::<KafkaShard>().unplaced().is_empty() =>
         {

@@ -33,8 +33,8 @@ use millrace_operations::operations::logins::Logins;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_security::sasl::{
-    Admission, AuthenticateAnswer, HandshakeAnswer, LoginFailure, Mechanism, Progress, Session,
-    TokenLogin, WhyClosed,
+    Admission, AuthenticateResponse, CloseReason, HandshakeResponse, LoginFailure, Mechanism,
+    Progress, Session, TokenLogin,
 };
 use millrace_security::token::TokenError;
 use millrace_security::{Now, Principal};
@@ -207,7 +207,7 @@ impl Connection {
     pub(super) fn admit(&self, frame: &[u8], received_at: Instant) -> Admission {
         let begins_tls = self.handoff.borrow().login.tls.is_none() && self.socket.has_tls();
         if begins_tls && self.accept_tls().is_break() {
-            return Admission::Close(WhyClosed::NoLogin);
+            return Admission::Close(CloseReason::NoLogin);
         }
         let requires_login = self.requires_login();
         let is_handshake = frame.starts_with(&ApiKey::SaslHandshake.key().to_be_bytes());
@@ -257,9 +257,9 @@ impl Connection {
                 login.session = Some(Session::known(user));
                 ControlFlow::Continue(())
             }
-            Err(why) => {
+            Err(reason) => {
                 let attempt = self.attempt(None, CERTIFICATE);
-                self.shard.audit().login_refused(attempt, &why);
+                self.shard.audit().login_rejected(attempt, &reason);
                 // On the default port, the client can still log in by SASL.
                 match listener.protocol {
                     ListenerProtocol::Adaptive
@@ -279,9 +279,9 @@ impl Connection {
         admission: Admission,
         frame: Bytes,
     ) -> ControlFlow<StopReason> {
-        if let Admission::Close(why) = admission {
+        if let Admission::Close(reason) = admission {
             let peer = self.socket.peer();
-            millrace_log::debug!(%peer, ?why, "closed a Kafka connection before authentication");
+            millrace_log::debug!(%peer, why = ?reason, "closed a Kafka connection before authentication");
             self.shard.metrics().count(Counter::KafkaConnectionsRefused);
             return ControlFlow::Break(StopReason::Close);
         }
@@ -294,32 +294,32 @@ impl Connection {
         };
         let (response, closes) = match request {
             Request::SaslHandshake(request) => {
-                let answer = self.shake_hands(header.version, &request);
-                let closes = answer.closes;
-                (handshake_response(answer).into(), closes)
+                let reply = self.handshake(header.version, &request);
+                let closes = reply.closes;
+                (handshake_response(reply).into(), closes)
             }
             Request::SaslAuthenticate(request) => {
-                let answer = self.authenticate(request.auth_bytes.expose()).await?;
-                let closes = answer.code != ErrorCode::None;
-                (authenticate_response(answer).into(), closes)
+                let reply = self.authenticate(request.auth_bytes.expose()).await?;
+                let closes = reply.code != ErrorCode::None;
+                (authenticate_response(reply).into(), closes)
             }
             // No other request is allowed during a SASL exchange.
             _ => return ControlFlow::Break(StopReason::Close),
         };
         self.arrivals.note();
-        self.answer_at_once(header.version, header.correlation_id, &response)?;
+        self.respond_immediately(header.version, header.correlation_id, &response)?;
         match closes {
             true => {
                 // Some clients, including kafka-python, drop a response that arrives together with
                 // the close.
-                sleep(logins::REFUSAL_DELAY).await;
+                sleep(logins::REJECTION_DELAY).await;
                 ControlFlow::Break(StopReason::Leave)
             }
             false => ControlFlow::Continue(()),
         }
     }
 
-    fn shake_hands(&self, version: i16, request: &SaslHandshakeRequest) -> HandshakeAnswer {
+    fn handshake(&self, version: i16, request: &SaslHandshakeRequest) -> HandshakeResponse {
         let is_here = self.socket.peer().ip().to_canonical().is_loopback();
         let is_private = is_here || self.socket.has_tls();
         let has_issuer = self.shard.access().setup().has_issuer;
@@ -332,27 +332,27 @@ impl Connection {
     /// Handles a message that follows SaslHandshake version 0. The reply has a length and no header,
     /// so it cannot carry an error code, and a failure only closes the connection.
     async fn authenticate_unframed(&self, message: &[u8]) -> ControlFlow<StopReason> {
-        let answer = self.authenticate(message).await?;
-        if answer.code != ErrorCode::None {
+        let response = self.authenticate(message).await?;
+        if response.code != ErrorCode::None {
             return ControlFlow::Break(StopReason::Leave);
         }
-        let len = u32::try_from(answer.auth_bytes.len()).expect("a SASL reply is short");
-        let reply = [&len.to_be_bytes()[..], &answer.auth_bytes[..]].concat();
+        let len = u32::try_from(response.auth_bytes.len()).expect("a SASL reply is short");
+        let reply = [&len.to_be_bytes()[..], &response.auth_bytes[..]].concat();
         self.arrivals.note();
-        self.put(self.answers.reserve(), vec![reply.into()], false);
+        self.put(self.responses.reserve(), vec![reply.into()], false);
         ControlFlow::Continue(())
     }
 
     /// Handles a message of the mechanism. Breaks if the credentials cannot be verified now,
     /// because clients treat every error code of a login as final.
-    async fn authenticate(&self, message: &[u8]) -> ControlFlow<StopReason, AuthenticateAnswer> {
+    async fn authenticate(&self, message: &[u8]) -> ControlFlow<StopReason, AuthenticateResponse> {
         if self.attempted() == Some(Mechanism::OauthBearer) && !self.wait_for_keys().await {
             let peer = self.socket.peer();
             millrace_log::debug!(%peer, "closed a Kafka connection because the token issuer's keys are not loaded");
             return ControlFlow::Break(StopReason::Close);
         }
         match self.verify(message).await {
-            Ok(answer) => ControlFlow::Continue(answer),
+            Ok(response) => ControlFlow::Continue(response),
             Err(error) => {
                 millrace_log::error!(%error, "cannot process an authentication request");
                 ControlFlow::Break(StopReason::Close)
@@ -370,7 +370,7 @@ impl Connection {
         can_verify()
     }
 
-    async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateAnswer> {
+    async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateResponse> {
         let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
         let mechanism = self.attempted();
@@ -383,8 +383,8 @@ impl Connection {
             }
             session.authenticate(now, message, nonce, by)
         })?;
-        let answer = match progress {
-            Progress::Answer(answer) => answer,
+        let response = match progress {
+            Progress::Response(response) => response,
             Progress::Check(check) => {
                 let checked = logins.check(check).await.map_err(io::Error::other)?;
                 if let Some(id) = checked.proven_token() {
@@ -399,10 +399,10 @@ impl Connection {
             }
         };
         let mechanism = mechanism.map_or("none", Mechanism::name);
-        if let Some(failure) = &answer.failure {
-            self.refused_login(mechanism, failure);
-            sleep(logins::REFUSAL_DELAY).await;
-        } else if answer.code == ErrorCode::None && self.attempted().is_none() {
+        if let Some(failure) = &response.failure {
+            self.rejected_login(mechanism, failure);
+            sleep(logins::REJECTION_DELAY).await;
+        } else if response.code == ErrorCode::None && self.attempted().is_none() {
             let handoff = self.handoff.borrow();
             let user = handoff.login.user().map(Principal::name);
             let mechanism = handoff
@@ -413,9 +413,9 @@ impl Connection {
             self.shard.audit().logged_in(attempt);
         }
         // The cached permissions and quotas belong to the previous user.
-        self.rights.take();
+        self.permissions.take();
         self.throttle.forget();
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the mechanism of the login in progress.
@@ -432,30 +432,30 @@ impl Connection {
         }
     }
 
-    fn refused_login(&self, mechanism: &'static str, failure: &LoginFailure) {
+    fn rejected_login(&self, mechanism: &'static str, failure: &LoginFailure) {
         let claimed = self.handoff.borrow().login.claimed.clone();
         let attempt = self.attempt(Some(&claimed), mechanism);
-        self.shard.audit().login_refused(attempt, failure);
+        self.shard.audit().login_rejected(attempt, failure);
         if let LoginFailure::Token(TokenError::UnknownKey(_)) = failure {
             issuer::miss_key(&self.shard);
         }
     }
 }
 
-fn handshake_response(answer: HandshakeAnswer) -> SaslHandshakeResponse {
-    let mechanisms = answer.mechanisms.into_iter();
+fn handshake_response(response: HandshakeResponse) -> SaslHandshakeResponse {
+    let mechanisms = response.mechanisms.into_iter();
     SaslHandshakeResponse {
-        error_code: answer.code as i16,
+        error_code: response.code as i16,
         mechanisms: mechanisms.map(str::to_owned).collect(),
     }
 }
 
-fn authenticate_response(answer: AuthenticateAnswer) -> SaslAuthenticateResponse {
+fn authenticate_response(response: AuthenticateResponse) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
-        error_code: answer.code as i16,
-        error_message: answer.message,
-        auth_bytes: answer.auth_bytes.into(),
-        session_lifetime_ms: answer.session_lifetime_ms,
+        error_code: response.code as i16,
+        error_message: response.message,
+        auth_bytes: response.auth_bytes.into(),
+        session_lifetime_ms: response.session_lifetime_ms,
     }
 }
 

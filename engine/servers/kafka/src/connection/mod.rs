@@ -44,13 +44,13 @@ use millrace_model::ShardId;
 use millrace_net::TcpConnection;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::sleep;
-use millrace_security::rules::Remembered;
+use millrace_security::rules::PermissionCache;
 use millrace_security::sasl::Admission;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot};
 use millrace_shard::lockstep::Lockstep;
 use millrace_shard::metrics::Counter;
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::ValidationSampler;
 use millrace_shard::shard::Shard;
 
@@ -97,7 +97,7 @@ pub(super) struct Connection {
     shard: Rc<Shard>,
     socket: TcpConnection,
     listener: Rc<ServedListener>,
-    answers: Lane<EncodedResponse>,
+    responses: Lane<EncodedResponse>,
     producing: ProduceTable,
     in_flight: Cell<usize>,
     /// Fetch requests whose response is not yet written.
@@ -112,7 +112,7 @@ pub(super) struct Connection {
     lockstep: Rc<Lockstep>,
     last_fetch: Rc<fetch::LastFetch>,
     /// The client's cached topic permissions.
-    rights: Rc<RefCell<Remembered>>,
+    permissions: Rc<RefCell<PermissionCache>>,
     /// The client's quotas and throttle state.
     throttle: Throttle,
     /// The state that moves with the connection to another shard.
@@ -122,7 +122,7 @@ pub(super) struct Connection {
     /// Whether another shard has taken over the socket.
     has_moved: Cell<bool>,
     /// Notified when `in_flight`, `fetches` or `unwritten` decreases.
-    freed: Notice,
+    freed: Notify,
     /// Raised when the connection ends, which cancels its requests.
     ended: Signal<()>,
     /// The traffic count at the last [`Connection::is_idle`] call, and since when it is unchanged.
@@ -154,7 +154,7 @@ struct Recipient {
     context: RequestContext,
     correlation_id: i32,
     /// `None` with `acks=0`.
-    place: Option<LaneSlot>,
+    slot: Option<LaneSlot>,
 }
 
 /// An encoded response.
@@ -173,7 +173,7 @@ impl Connection {
             shard: Rc::clone(shard),
             socket,
             listener: Rc::clone(shard.service::<KafkaShard>().listener(handoff.listener)),
-            answers: Lane::new(MAX_IN_FLIGHT),
+            responses: Lane::new(MAX_IN_FLIGHT),
             producing: ProduceTable::default(),
             in_flight: Cell::new(0),
             fetches: Cell::new(0),
@@ -183,12 +183,12 @@ impl Connection {
             sampler: Rc::default(),
             lockstep: Rc::default(),
             last_fetch: Rc::default(),
-            rights: Rc::default(),
+            permissions: Rc::default(),
             throttle: Throttle::default(),
             handoff: RefCell::new(handoff),
             is_writing: Cell::new(false),
             has_moved: Cell::new(false),
-            freed: Notice::default(),
+            freed: Notify::default(),
             ended: Signal::default(),
             quiet: Cell::new((0, None)),
         })
@@ -209,7 +209,7 @@ impl Connection {
                 self.read(&fetch),
                 or(self.complete_produces(), fetch.serve())
             ));
-            let requests = self.answers.before_writer(requests);
+            let requests = self.responses.before_writer(requests);
             or(ended, or(requests, writer::run(&self))).await;
         }
         self.end();
@@ -288,7 +288,7 @@ impl Connection {
             AfterReading::Close => {}
             AfterReading::Drain(time) => {
                 // The writer ends after the last response.
-                self.answers.close();
+                self.responses.close();
                 sleep(time).await;
             }
             AfterReading::Move(to, unserved) => self.move_to(to, unserved).await,
@@ -329,7 +329,7 @@ impl Connection {
 
     /// Returns whether all started requests are answered and all responses written.
     fn is_between_exchanges(&self) -> bool {
-        self.in_flight.get() == 0 && self.answers.is_empty() && !self.is_writing.get()
+        self.in_flight.get() == 0 && self.responses.is_empty() && !self.is_writing.get()
     }
 
     /// Waits until another request may be started.
@@ -341,7 +341,7 @@ impl Connection {
             }
             freed.await;
         }
-        self.answers.room().await;
+        self.responses.room().await;
     }
 
     /// Waits until the response of the last Fetch is written.
@@ -397,11 +397,11 @@ impl Connection {
         let whole_frame = may_move.then(|| bytes.clone());
         let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
-            Decoded::Answer(correlation_id, response, version) => {
+            Decoded::Response(correlation_id, response, version) => {
                 self.arrivals.note();
-                return self.answer_at_once(version, correlation_id, &response);
+                return self.respond_immediately(version, correlation_id, &response);
             }
-            Decoded::Refused(error) => {
+            Decoded::Rejected(error) => {
                 let peer = self.socket.peer();
                 millrace_log::debug!(%peer, %error, "closed a Kafka connection");
                 self.shard.metrics().count(Counter::KafkaConnectionsRefused);
@@ -425,22 +425,22 @@ impl Connection {
             .note(client_id, &request, received_at);
         let is_fetch = returns_records(header.api);
         match header.api == ApiKey::Fetch {
-            true => self.arrivals.note_fetch(),
+            true => self.arrivals.record_fetch(),
             false => self.arrivals.note(),
         }
         if matches!(&request, Request::Fetch(fetch) if fetch::is_in_session(fetch)) {
             self.handoff.borrow_mut().has_session = true;
         }
         if let Request::ApiVersions(hello) = &request {
-            self.handoff.borrow_mut().is_patient = groups::is_patient(hello);
+            self.handoff.borrow_mut().tolerates_holds = groups::tolerates_holds(hello);
         }
         if is_fetch {
             self.room_for_fetch().await;
             self.fetches.set(self.fetches.get() + 1);
         }
-        let answered = matches!(&request, Request::Produce(produce) if produce.acks == 0);
-        let place = (!answered).then(|| self.answers.reserve());
-        let is_patient = self.handoff.borrow().is_patient;
+        let responded = matches!(&request, Request::Produce(produce) if produce.acks == 0);
+        let lane_slot = (!responded).then(|| self.responses.reserve());
+        let tolerates_holds = self.handoff.borrow().tolerates_holds;
         let charge = self.charge(header.client_id.as_deref(), header.api, &request, len);
         let share_sessions = matches!(header.api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge)
             .then(|| {
@@ -456,7 +456,7 @@ impl Connection {
             login: self.handoff.borrow().login.kind(),
             called: self.handoff.borrow().login.called(),
             rules: self.shard.access().rules(),
-            rights: Rc::clone(&self.rights),
+            permissions: Rc::clone(&self.permissions),
             audit: Rc::clone(self.shard.audit()),
             charge,
             software: match &request {
@@ -473,7 +473,7 @@ impl Connection {
             arrived_at,
             started_at,
             received_at,
-            is_patient,
+            tolerates_holds,
             behind: self.arrivals.behind(),
             sampler: Rc::clone(&self.sampler),
             lockstep: Rc::clone(&self.lockstep),
@@ -483,7 +483,7 @@ impl Connection {
         let to = Recipient {
             context,
             correlation_id: header.correlation_id,
-            place,
+            slot: lane_slot,
         };
         let mut serving = match request {
             Request::Produce(_) => {
@@ -544,8 +544,8 @@ impl Connection {
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();
         let len = self.put_reply(api, reply, to);
-        let took = millrace_runtime::elapsed(to.context.arrived_at);
-        self.shard.metrics().kafka_request(api.name(), took);
+        let elapsed = millrace_runtime::elapsed(to.context.arrived_at);
+        self.shard.metrics().kafka_request(api.name(), elapsed);
         if let Some(charge) = &to.context.charge
             && returns_records(api)
         {
@@ -562,8 +562,8 @@ impl Connection {
             Reply::Silence => return 0,
             Reply::Close => None,
         };
-        match (chunks, to.place) {
-            (Some(chunks), Some(place)) => self.put(place, chunks, returns_records(api)),
+        match (chunks, to.slot) {
+            (Some(chunks), Some(slot)) => self.put(slot, chunks, returns_records(api)),
             _ => {
                 self.end();
                 0
@@ -571,11 +571,11 @@ impl Connection {
         }
     }
 
-    fn put(&self, place: LaneSlot, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
+    fn put(&self, slot: LaneSlot, chunks: Vec<Bytes>, is_fetch: bool) -> usize {
         let len: usize = chunks.iter().map(Bytes::len).sum();
         self.set_unwritten(self.unwritten.get() + len);
-        self.answers
-            .settle(place, EncodedResponse::Other { chunks, is_fetch });
+        self.responses
+            .settle(slot, EncodedResponse::Other { chunks, is_fetch });
         len
     }
 
@@ -584,7 +584,7 @@ impl Connection {
         self.unwritten_memory.borrow_mut().resize(len);
     }
 
-    fn answer_at_once(
+    fn respond_immediately(
         &self,
         version: i16,
         correlation_id: i32,
@@ -592,8 +592,8 @@ impl Connection {
     ) -> ControlFlow<StopReason> {
         match dispatch::encode(version, correlation_id, response) {
             Some(chunks) => {
-                let place = self.answers.reserve();
-                self.put(place, chunks, false);
+                let slot = self.responses.reserve();
+                self.put(slot, chunks, false);
                 ControlFlow::Continue(())
             }
             None => ControlFlow::Break(StopReason::Close),

@@ -21,7 +21,7 @@ use super::{Connection, EncodedResponse, Memory, ProduceBuffers, Recipient};
 use crate::KafkaShard;
 use crate::charge::{Timed, timed};
 use crate::dispatch::Reply;
-use crate::guard::{self, Withheld};
+use crate::guard::{self, DeniedItems};
 use crate::produce::{self, CompletedProduce, PendingProduce};
 
 /// The waiting requests of a connection. It holds no memory while it is empty.
@@ -35,7 +35,7 @@ pub(super) struct ProduceTable {
 /// A request that waits for its results.
 pub(super) struct Entry {
     produce: PendingProduce,
-    withheld: Withheld,
+    withheld: DeniedItems,
     to: Recipient,
 }
 
@@ -87,7 +87,7 @@ impl Connection {
                 withheld,
                 to,
             },
-            Err(refused) => return self.finish_produce(guard::rejection(refused), &to, now()),
+            Err(rejected) => return self.finish_produce(guard::rejection(rejected), &to, now()),
         };
         if entry.produce.results.is_complete() {
             return self.complete_produce(entry);
@@ -150,7 +150,7 @@ impl Connection {
         }));
     }
 
-    fn reply_to_produce(&self, produce: CompletedProduce, withheld: Withheld, to: &Recipient) {
+    fn reply_to_produce(&self, produce: CompletedProduce, withheld: DeniedItems, to: &Recipient) {
         let now = now();
         let reply = produce.reply(&self.shard, &to.context, now);
         self.finish_produce(withheld.add_to(reply), to, now);
@@ -163,16 +163,16 @@ impl Connection {
         }
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();
-        match (&reply, to.place) {
-            (Reply::Response(response), Some(place)) => self.put_produce(place, response, to),
+        match (&reply, to.slot) {
+            (Reply::Response(response), Some(slot)) => self.put_produce(slot, response, to),
             (Reply::Silence, _) => {}
             _ => self.end(),
         }
-        let took = now.saturating_duration_since(to.context.arrived_at);
-        self.shard.metrics().kafka_request(api.name(), took);
+        let elapsed = now.saturating_duration_since(to.context.arrived_at);
+        self.shard.metrics().kafka_request(api.name(), elapsed);
     }
 
-    fn put_produce(&self, place: LaneSlot, response: &Response, to: &Recipient) {
+    fn put_produce(&self, slot: LaneSlot, response: &Response, to: &Recipient) {
         let encoded = self.produce_buffers().encode(
             to.context.version,
             to.correlation_id,
@@ -184,8 +184,8 @@ impl Connection {
             return self.end();
         };
         self.set_unwritten(self.unwritten.get() + encoded.len());
-        self.answers
-            .settle(place, EncodedResponse::Produce(encoded));
+        self.responses
+            .settle(slot, EncodedResponse::Produce(encoded));
     }
 
     fn produce_buffers(&self) -> &ProduceBuffers {

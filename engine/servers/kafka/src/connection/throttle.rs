@@ -143,8 +143,8 @@ impl Connection {
                 sleep(CLOSE_DELAY).await;
                 return Err(ReadEnd::Backlog);
             }
-            let look_again = deadline.max(now + CLOSE_DELAY);
-            self.pause(until.min(look_again).saturating_duration_since(now))
+            let recheck = deadline.max(now + CLOSE_DELAY);
+            self.pause(until.min(recheck).saturating_duration_since(now))
                 .await;
         }
         // After the pause, whatever the client had queued has had time to arrive.

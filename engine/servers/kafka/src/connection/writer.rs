@@ -13,11 +13,13 @@ use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
 
 /// Writes until the lane is closed and empty, or the connection is broken.
 pub(super) async fn run(connection: &Rc<Connection>) {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut rope = Rope::default();
-    while connection.answers.settled().await {
-        connection.answers.take_settled(&mut answers, MAX_IN_FLIGHT);
-        let fetches = gather(&mut answers, &mut rope);
+    while connection.responses.settled().await {
+        connection
+            .responses
+            .take_settled(&mut responses, MAX_IN_FLIGHT);
+        let fetches = gather(&mut responses, &mut rope);
         connection.is_writing.set(true);
         let metrics = connection.shard.metrics();
         let len = rope.len();
@@ -38,10 +40,10 @@ pub(super) async fn run(connection: &Rc<Connection>) {
 }
 
 /// Moves responses to `rope`, and returns the number of Fetch responses among them.
-fn gather(answers: &mut Vec<EncodedResponse>, rope: &mut Rope) -> usize {
+fn gather(responses: &mut Vec<EncodedResponse>, rope: &mut Rope) -> usize {
     let (mut joined, mut fetches) = (BytesMut::new(), 0);
-    for answer in answers.drain(..) {
-        match answer {
+    for reply in responses.drain(..) {
+        match reply {
             // This copies only responses that are not adjacent in memory.
             EncodedResponse::Produce(response) => joined.unsplit(response),
             EncodedResponse::Other { chunks, is_fetch } => {

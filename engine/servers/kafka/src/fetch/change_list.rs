@@ -63,10 +63,10 @@ impl<K: Copy, W> ChangeList<K, W> {
 
     /// Removes the changes that an answer covers. Nothing may have been removed since its wait began.
     pub(super) fn remove_answered(&self, inspected: Inspected, is_covered: impl Fn(K) -> bool) {
-        let mut place = 0;
+        let mut index = 0;
         self.state().changed.retain(|key| {
-            place += 1;
-            place > inspected.0 || !is_covered(*key)
+            index += 1;
+            index > inspected.0 || !is_covered(*key)
         });
     }
 

@@ -26,8 +26,8 @@ use millrace_shard::shard::port::Port;
 
 use super::grants::{Candidate, Grant, Space, divide};
 use super::read::{
-    Answer, ConsumerView, Delivery, Limit, PartitionRead, ReadMode, ReadOptions, Waiter, read_all,
-    read_on,
+    ConsumerView, Delivery, Limit, OwnerResponse, PartitionRead, ReadMode, ReadOptions, Waiter,
+    read_all, read_on,
 };
 use super::result::{PartitionResult, Progress};
 use super::subscription::{Slot, Subscription, TopicKey};
@@ -39,7 +39,7 @@ use crate::context::RequestContext;
 const MAX_RESPONSE: usize = 8 << 20;
 
 /// One response may use at most the shard's response budget divided by this.
-const RESPONSES_AT_A_TIME: usize = 4;
+const MAX_CONCURRENT_RESPONSES: usize = 4;
 
 /// The minimum that a Fetch reserves, because its first batch is read regardless of limits: the
 /// default of `max.message.bytes`.
@@ -93,8 +93,8 @@ pub(super) struct FetchState<'a> {
     shard: &'a Rc<Shard>,
     context: &'a RequestContext,
     subscription: &'a mut Subscription,
-    /// Reset after a cancelled read or wait, so that its answer is not taken for a later one.
-    answers: &'a Port<Answer>,
+    /// Reset after a cancelled read or wait, so that its response is not taken for a later one.
+    responses: &'a Port<OwnerResponse>,
     /// The slots to read next.
     due: Vec<usize>,
     found: Vec<PartitionResult>,
@@ -133,9 +133,9 @@ impl<'a> FetchState<'a> {
         }
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let quota = context.charge.as_ref();
-        let most = quota.and_then(|charge| charge.most_to_fetch());
-        let most = most.unwrap_or(MAX_RESPONSE).min(MAX_RESPONSE);
-        let most = most.min(shard.responses().limit() / RESPONSES_AT_A_TIME);
+        let max = quota.and_then(|charge| charge.max_to_fetch());
+        let max = max.unwrap_or(MAX_RESPONSE).min(MAX_RESPONSE);
+        let max = max.min(shard.responses().limit() / MAX_CONCURRENT_RESPONSES);
         Self {
             shard,
             context,
@@ -145,7 +145,7 @@ impl<'a> FetchState<'a> {
                 0
             },
             subscription,
-            answers: context.last_fetch.answers(shard),
+            responses: context.last_fetch.responses(shard),
             due: Vec::new(),
             found: Vec::new(),
             held: 0,
@@ -155,8 +155,8 @@ impl<'a> FetchState<'a> {
             is_new,
             has_waited: false,
             view,
-            max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(most),
-            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(most),
+            max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(max),
+            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max),
             until: context.received_at + Duration::from_millis(wait).min(MAX_WAIT),
         }
     }
@@ -172,7 +172,7 @@ impl<'a> FetchState<'a> {
             None
         };
         let reserved = or(reserved, small).await;
-        self.answers.reset();
+        self.responses.reset();
         match reserved {
             Some(Some(memory)) => self.collect(memory).await,
             // Only the offsets and errors are returned, so the client has to fetch again.
@@ -185,7 +185,7 @@ impl<'a> FetchState<'a> {
     async fn collect(&mut self, mut memory: Permit) {
         // Responses shrink as the budget fills, so that slow readers leave room for a reservation.
         let budget = self.shard.responses();
-        let share = budget.limit().saturating_sub(budget.used()) / RESPONSES_AT_A_TIME;
+        let share = budget.limit().saturating_sub(budget.used()) / MAX_CONCURRENT_RESPONSES;
         self.max_bytes = self.max_bytes.min(share.max(SMALL_READ));
         let limit = self.limit();
         self.survey(limit).await;
@@ -200,18 +200,18 @@ impl<'a> FetchState<'a> {
             self.has_waited = true;
             memory.resize(self.held);
             match self.next_change().await {
-                Some(Answer::Changed) => self.survey(limit).await,
-                Some(answer) => self.take_answer(answer),
+                Some(OwnerResponse::Changed) => self.survey(limit).await,
+                Some(response) => self.take_response(response),
                 None => break,
             }
         }
     }
 
     /// Waits for a change. Returns `None` if the request must be answered first.
-    async fn next_change(&self) -> Option<Answer> {
+    async fn next_change(&self) -> Option<OwnerResponse> {
         let changes = &self.subscription.interest().changes;
         let waiter = Waiter {
-            reply: self.answers.address(),
+            reply: self.responses.address(),
             // Other shards do not know which records the request already has.
             terms: (self.held == 0).then(|| self.terms(ReadMode::Survey(self.limit()))),
         };
@@ -220,14 +220,14 @@ impl<'a> FetchState<'a> {
             None
         };
         if !changes.begin_wait(waiter) {
-            return or(ended, async { Some(Answer::Changed) }).await;
+            return or(ended, async { Some(OwnerResponse::Changed) }).await;
         }
-        let answer = or(async { Some(self.answers.receive().await) }, ended).await;
-        if answer.is_none() {
+        let response = or(async { Some(self.responses.receive().await) }, ended).await;
+        if response.is_none() {
             changes.cancel_wait();
-            self.answers.reset();
+            self.responses.reset();
         }
-        answer
+        response
     }
 
     /// Resolves when the request must be answered with what it has.
@@ -235,7 +235,7 @@ impl<'a> FetchState<'a> {
         let draining = self.shard.draining().wait();
         // Do not delay a later request. librdkafka looks up its new group coordinator behind a
         // Fetch, and fails every due offset commit while that takes longer than its retry backoff.
-        let behind = self.context.behind.clone().other_than_fetch_came();
+        let behind = self.context.behind.clone().non_fetch_arrived();
         or(
             or(Sleep::until(self.deadline()), behind),
             or(draining, self.memory_wanted()),
@@ -268,15 +268,15 @@ impl<'a> FetchState<'a> {
     /// cannot be written before this one and may hold that memory.
     fn reserve(&self) -> impl Future<Output = Option<Permit>> + use<'a> {
         let (budget, context) = (self.shard.responses(), self.context);
-        let wanted = self
+        let requested = self
             .due
             .iter()
             .map(|at| self.subscription.slot(*at).max_bytes());
-        let bytes = wanted.fold(0, usize::saturating_add).min(self.max_bytes);
+        let bytes = requested.fold(0, usize::saturating_add).min(self.max_bytes);
         let bytes = bytes.max(MIN_RESERVED).min(budget.limit());
         let reserved = async move { budget.acquire(bytes).await.ok() };
         let given_up = async {
-            let behind = context.behind.clone().other_than_fetch_came();
+            let behind = context.behind.clone().non_fetch_arrived();
             or(behind, sleep(MAX_MEMORY_WAIT)).await;
             None
         };
@@ -445,7 +445,7 @@ impl<'a> FetchState<'a> {
     }
 
     async fn read(&mut self, mut round: Round, mode: ReadMode) {
-        let (interest, reply) = (self.subscription.interest(), self.answers.address());
+        let (interest, reply) = (self.subscription.interest(), self.responses.address());
         let (terms, mut requested) = (self.terms(mode), 0);
         for reads in round.by_owner() {
             let wanted = reads.iter().map(|(_, read)| *read).collect();
@@ -464,11 +464,11 @@ impl<'a> FetchState<'a> {
                 yield_now().await;
             }
             let results = read_all(self.shard, interest, &round.own, &terms).await;
-            self.take_answer(Answer::Read(results));
+            self.take_response(OwnerResponse::Read(results));
         }
         for _ in 0..requested {
-            let answer = self.answers.receive().await;
-            self.take_answer(answer);
+            let response = self.responses.receive().await;
+            self.take_response(response);
         }
     }
 
@@ -492,7 +492,7 @@ impl<'a> FetchState<'a> {
             self.subscription.resolve(at, located.ok());
             match located {
                 Ok(log) => round.add(self.shard, self.next_read(at, log)),
-                Err(code) => self.take(PartitionResult::refused(at, code)),
+                Err(code) => self.take(PartitionResult::rejected(at, code)),
             }
         }
         self.due = due;
@@ -517,9 +517,9 @@ impl<'a> FetchState<'a> {
                 last.insert((slot.topic.clone(), topic.map_err(|it| it.code)?))
             }
         };
-        faults::strike(faults::FaultTarget::Fetch, &topic.name).map_err(|it| it.code)?;
+        faults::trigger(faults::FaultTarget::Fetch, &topic.name).map_err(|it| it.code)?;
         let log = topic
-            .partition(slot.wanted.partition)
+            .partition(slot.requested.partition)
             .map_err(|it| it.code)?;
         match slot.is_duplicate {
             true => Err(ErrorCode::InvalidRequest),
@@ -527,11 +527,11 @@ impl<'a> FetchState<'a> {
         }
     }
 
-    fn take_answer(&mut self, answer: Answer) {
-        match answer {
-            Answer::Changed => {}
-            Answer::Delivery(delivery) => self.take_delivery(delivery),
-            Answer::Read(results) => results.into_iter().for_each(|found| self.take(found)),
+    fn take_response(&mut self, response: OwnerResponse) {
+        match response {
+            OwnerResponse::Changed => {}
+            OwnerResponse::Delivery(delivery) => self.take_delivery(delivery),
+            OwnerResponse::Read(results) => results.into_iter().for_each(|found| self.take(found)),
         }
     }
 
@@ -557,20 +557,20 @@ impl<'a> FetchState<'a> {
         }
         let slot = self.subscription.slot_mut(found.at);
         found.backlog.min_read = found.backlog.min_read.max(slot.min_read(found.next));
-        let place = *slot.result.get_or_insert(self.found.len());
+        let index = *slot.result.get_or_insert(self.found.len());
         self.is_urgent |= found.is_urgent();
-        if let Some(before) = self.found.get(place) {
+        if let Some(before) = self.found.get(index) {
             self.held -= before.records.len();
             self.loading -= usize::from(before.is_loading);
             self.unread -= before.backlog.len.min(MAX_RESPONSE);
         }
-        match self.found.get_mut(place) {
+        match self.found.get_mut(index) {
             Some(before) => before.extend(found),
             None => self.found.push(found),
         }
-        self.held += self.found[place].records.len();
-        self.loading += usize::from(self.found[place].is_loading);
-        self.unread += self.found[place].backlog.len.min(MAX_RESPONSE);
+        self.held += self.found[index].records.len();
+        self.loading += usize::from(self.found[index].is_loading);
+        self.unread += self.found[index].backlog.len.min(MAX_RESPONSE);
     }
 
     /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.

@@ -207,8 +207,8 @@ fn by_topic(
             });
         }
         let topic = topics.last_mut().expect("an element was just pushed");
-        let index = item.wanted.partition;
-        let leader = leaders.instead(found.code, item.topic.topic_ref(), index);
+        let index = item.requested.partition;
+        let leader = leaders.current_leader_hint(found.code, item.topic.topic_ref(), index);
         let leader = leader.map(|leader| FetchLeaderIdAndEpoch {
             leader_id: leader.id,
             leader_epoch: leader.epoch,
@@ -237,7 +237,7 @@ fn partition(index: i32, found: PartitionResult, isolation: Isolation) -> Partit
         log_start_offset: found.log_start,
         diverging_epoch: diverging.unwrap_or_default(),
         aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
-        preferred_read_replica: signed_id(found.nearer),
+        preferred_read_replica: signed_id(found.preferred_replica),
         records: found.records,
         ..Default::default()
     }

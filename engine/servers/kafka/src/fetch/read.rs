@@ -88,13 +88,13 @@ pub(super) struct Interest {
 
 /// A Fetch that waits for the first change.
 pub(super) struct Waiter {
-    pub(super) reply: Address<Answer>,
+    pub(super) reply: Address<OwnerResponse>,
     /// Its options, if another shard may read on its behalf.
     pub(super) terms: Option<ReadOptions>,
 }
 
 /// What the owner of partitions sends to a Fetch, once for each read request or wait.
-pub(super) enum Answer {
+pub(super) enum OwnerResponse {
     /// The change list is no longer empty.
     Changed,
     Delivery(Delivery),
@@ -140,7 +140,7 @@ impl Watcher for Reporter {
             && let Some(shard) = self.shard.upgrade()
         {
             let Some(terms) = terms.filter(|_| shard.id() != interest.home) else {
-                return reply.send(shard.exchange(), Answer::Changed);
+                return reply.send(shard.exchange(), OwnerResponse::Changed);
             };
             // Reading here saves the waiting Fetch a round trip to this shard.
             shard.exchange().post(shard.id(), move |shard| {
@@ -148,7 +148,7 @@ impl Watcher for Reporter {
                 shard.run_or_spawn(async move {
                     let delivery = deliver(&owner, &interest, &terms).await;
                     // If the Fetch has ended, the changes are still listed for the next one.
-                    reply.send(owner.exchange(), Answer::Delivery(delivery));
+                    reply.send(owner.exchange(), OwnerResponse::Delivery(delivery));
                 });
             });
         }
@@ -159,31 +159,31 @@ impl Watcher for Reporter {
 pub(super) fn read_on(
     shard: &Shard,
     interest: Arc<Interest>,
-    wanted: Vec<PartitionRead>,
+    requested: Vec<PartitionRead>,
     terms: ReadOptions,
-    reply: Address<Answer>,
+    reply: Address<OwnerResponse>,
 ) {
     shard
         .exchange()
-        .post(shard.owner(wanted[0].log), move |shard| {
+        .post(shard.owner(requested[0].log), move |shard| {
             let owner = Rc::clone(shard);
             shard.run_or_spawn(async move {
-                let results = read_all(&owner, &interest, &wanted, &terms).await;
-                reply.send(owner.exchange(), Answer::Read(results));
+                let results = read_all(&owner, &interest, &requested, &terms).await;
+                reply.send(owner.exchange(), OwnerResponse::Read(results));
             });
         });
 }
 
 async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOptions) -> Delivery {
-    let mut wanted: Vec<PartitionRead> = Vec::new();
+    let mut requested: Vec<PartitionRead> = Vec::new();
     let inspected = {
         let reads = interest.reads();
-        let own = |log| wanted.extend(reads.get(&log).filter(|_| shard.owns(log)));
+        let own = |log| requested.extend(reads.get(&log).filter(|_| shard.owns(log)));
         interest.changes.inspect(own)
     };
-    wanted.sort_unstable_by_key(|it| it.at);
-    wanted.dedup_by_key(|it| it.at);
-    let results = read_all(shard, interest, &wanted, terms).await;
+    requested.sort_unstable_by_key(|it| it.at);
+    requested.dedup_by_key(|it| it.at);
+    let results = read_all(shard, interest, &requested, terms).await;
     Delivery {
         from: shard.id(),
         inspected,
@@ -195,7 +195,7 @@ async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOption
 pub(super) async fn read_all(
     shard: &Rc<Shard>,
     interest: &Arc<Interest>,
-    wanted: &[PartitionRead],
+    requested: &[PartitionRead],
     terms: &ReadOptions,
 ) -> Vec<PartitionResult> {
     let reporter: Rc<dyn Watcher> = Rc::new(Reporter {
@@ -209,7 +209,7 @@ pub(super) async fn read_all(
         home: interest.home,
     };
     let ReadMode::Survey(mut left) = terms.mode else {
-        let reads = wanted.iter().map(|it| {
+        let reads = requested.iter().map(|it| {
             reader.read(
                 it,
                 Limit {
@@ -220,9 +220,9 @@ pub(super) async fn read_all(
         });
         return Box::pin(join::all(reads, CONCURRENT_READS)).await;
     };
-    let mut found = Vec::with_capacity(wanted.len());
-    for wanted in wanted {
-        let one = reader.read(wanted, left).await;
+    let mut found = Vec::with_capacity(requested.len());
+    for requested in requested {
+        let one = reader.read(requested, left).await;
         left.max_bytes = left.max_bytes.saturating_sub(one.records.len());
         left.at_least_one &= one.records.is_empty();
         if one.backlog.len > 0 && one.progress == Progress::Waiting {
@@ -244,47 +244,55 @@ struct ShardReader<'a> {
 }
 
 impl ShardReader<'_> {
-    async fn read(&self, wanted: &PartitionRead, limit: Limit) -> PartitionResult {
-        let one = match self.terms.view.reads.replica(self.shard, wanted.log).await {
+    async fn read(&self, requested: &PartitionRead, limit: Limit) -> PartitionResult {
+        let one = match self
+            .terms
+            .view
+            .reads
+            .replica(self.shard, requested.log)
+            .await
+        {
             Ok(partition) => {
                 partition.watch(&self.reporter);
-                self.read_open(&partition, wanted, limit).await
+                self.read_open(&partition, requested, limit).await
             }
-            Err(refusal) => Err(refusal.code),
+            Err(rejection) => Err(rejection.code),
         };
-        one.unwrap_or_else(|code| PartitionResult::refused(wanted.at, code))
+        one.unwrap_or_else(|code| PartitionResult::rejected(requested.at, code))
     }
 
     async fn read_open(
         &self,
         partition: &Rc<Partition>,
-        wanted: &PartitionRead,
+        requested: &PartitionRead,
         mut limit: Limit,
     ) -> Result<PartitionResult, ErrorCode> {
         let (shard, view) = (self.shard, &self.terms.view);
         // Leadership may have moved while the partition was being opened.
-        view.reads.check(shard, wanted.log).map_err(|it| it.code)?;
-        let offset = u64::try_from(wanted.offset).ok().map(Offset);
-        let from = wanted.resume_at.or(offset);
+        view.reads
+            .check(shard, requested.log)
+            .map_err(|it| it.code)?;
+        let offset = u64::try_from(requested.offset).ok().map(Offset);
+        let from = requested.resume_at.or(offset);
         let is_granted = matches!(self.terms.mode, ReadMode::Granted);
         if !is_granted && !from.is_some_and(|it| needs_no_device(partition, it)) {
             limit = Limit::default();
         }
         let request = Fetch {
             offset,
-            resume_at: wanted.resume_at,
+            resume_at: requested.resume_at,
             isolation: view.isolation,
-            max_bytes: limit.max_bytes.min(wanted.max_bytes),
+            max_bytes: limit.max_bytes.min(requested.max_bytes),
             at_least_one: limit.at_least_one,
-            leader_epoch: epoch(wanted.leader_epoch),
-            last_fetched_epoch: epoch(wanted.last_fetched_epoch),
+            leader_epoch: epoch(requested.leader_epoch),
+            last_fetched_epoch: epoch(requested.last_fetched_epoch),
             location: view.location.as_ref(),
             reader: view.reader,
         };
         let fetched = fetch(shard, partition, request).await?;
         let (next, end) = (fetched.portion.end().or(from), fetched.end);
         let lender = (shard.id() != self.home).then(|| shard.lender());
-        let mut one = PartitionResult::of(wanted.at, fetched, lender);
+        let mut one = PartitionResult::of(requested.at, fetched, lender);
         let Some(next) = next.filter(|_| !one.is_loading && !one.is_urgent()) else {
             return Ok(one);
         };
@@ -293,7 +301,7 @@ impl ShardReader<'_> {
         one.backlog = backlog(partition, next..end);
         one.backlog.min_read = one.backlog.min_read.max(too_large);
         one.progress = match has_records {
-            true if limit.max_bytes >= wanted.max_bytes => Progress::Served,
+            true if limit.max_bytes >= requested.max_bytes => Progress::Served,
             false if is_granted && too_large == 0 => Progress::Blocked,
             _ => Progress::Waiting,
         };

@@ -22,7 +22,7 @@ pub(super) struct PartitionResult {
     /// Set if the client's log has diverged: the last common epoch and its end offset.
     pub(super) diverging: Option<(i32, i64)>,
     /// The preferred read replica.
-    pub(super) nearer: Option<BrokerId>,
+    pub(super) preferred_replica: Option<BrokerId>,
     pub(super) records: RecordSet,
     /// The offset after `records`, or the requested one. `None` if the partition cannot be read now.
     pub(super) next: Option<Offset>,
@@ -52,7 +52,7 @@ impl PartitionResult {
             high_watermark: signed(fetched.high_watermark),
             last_stable_offset: signed(fetched.last_stable_offset),
             log_start: signed(fetched.log_start),
-            ..Self::refused(at, ErrorCode::None)
+            ..Self::rejected(at, ErrorCode::None)
         };
         match fetched.portion {
             Portion::Nothing => {}
@@ -61,7 +61,7 @@ impl PartitionResult {
             Portion::OffsetsUnknown => {
                 found = Self {
                     is_loading: true,
-                    ..Self::refused(at, ErrorCode::None)
+                    ..Self::rejected(at, ErrorCode::None)
                 }
             }
             Portion::Frames { runs, aborted } => {
@@ -71,12 +71,12 @@ impl PartitionResult {
             Portion::Diverging(epoch, end) => {
                 found.diverging = Some((signed_epoch(epoch), signed(end)));
             }
-            Portion::Nearer(broker) => found.nearer = Some(broker),
+            Portion::Nearer(broker) => found.preferred_replica = Some(broker),
         }
         found
     }
 
-    pub(super) fn refused(at: usize, code: ErrorCode) -> Self {
+    pub(super) fn rejected(at: usize, code: ErrorCode) -> Self {
         Self {
             at,
             code,
@@ -85,7 +85,7 @@ impl PartitionResult {
             aborted: Vec::new(),
             log_start: -1,
             diverging: None,
-            nearer: None,
+            preferred_replica: None,
             records: RecordSet::default(),
             next: None,
             backlog: Backlog::default(),
@@ -119,6 +119,6 @@ impl PartitionResult {
 
     /// Returns whether this result completes the Fetch regardless of `min_bytes`.
     pub(super) fn is_urgent(&self) -> bool {
-        self.code != ErrorCode::None || self.diverging.is_some() || self.nearer.is_some()
+        self.code != ErrorCode::None || self.diverging.is_some() || self.preferred_replica.is_some()
     }
 }

@@ -1,7 +1,7 @@
 //! Authorizes a Fetch again if the ACLs changed while it waited for records.
 
 use millrace_operations::operations::names::{self, Operation};
-use millrace_operations::operations::{Caller, Rights};
+use millrace_operations::operations::{Caller, Permissions};
 use millrace_shard::shard::Shard;
 
 use super::result::PartitionResult;
@@ -21,13 +21,13 @@ pub(super) fn withhold(
     }
     let rules = shard.access().rules();
     let caller = Caller {
-        rights: rules.as_deref().map(Rights::of),
+        permissions: rules.as_deref().map(Permissions::of),
         ..context.caller()
     };
     for result in found {
         let topic = subscription.slot(result.at).topic.topic_ref();
-        if let Err(refusal) = names::find_for(shard, &caller, Operation::Read, topic) {
-            *result = PartitionResult::refused(result.at, refusal.code);
+        if let Err(rejection) = names::find_for(shard, &caller, Operation::Read, topic) {
+            *result = PartitionResult::rejected(result.at, rejection.code);
         }
     }
 }

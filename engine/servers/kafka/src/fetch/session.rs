@@ -15,7 +15,7 @@ use millrace_shard::budget::{MemoryBudget, Permit};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::Port;
 
-use super::read::Answer;
+use super::read::OwnerResponse;
 use super::subscription::Subscription;
 
 /// Maximum sessions per shard; Kafka's `max.incremental.fetch.session.cache.slots` is per broker.
@@ -63,7 +63,7 @@ pub(crate) struct Sessions {
 pub(crate) struct LastFetch {
     /// The partitions, if the request had no session.
     partitions: Cell<Option<(Box<Subscription>, Permit)>>,
-    answers: OnceCell<Port<Answer>>,
+    responses: OnceCell<Port<OwnerResponse>>,
 }
 
 /// The partitions to fetch: the request merged with its session.
@@ -76,9 +76,9 @@ pub(super) struct FetchPlan {
 }
 
 impl LastFetch {
-    /// Returns the port for the answers of the partitions' owners.
-    pub(super) fn answers(&self, shard: &Shard) -> &Port<Answer> {
-        self.answers.get_or_init(|| Port::new(shard))
+    /// Returns the port for the responses of the partitions' owners.
+    pub(super) fn responses(&self, shard: &Shard) -> &Port<OwnerResponse> {
+        self.responses.get_or_init(|| Port::new(shard))
     }
 }
 
@@ -283,7 +283,7 @@ mod tests {
             aborted: Vec::new(),
             log_start: 0,
             records: RecordSet::from(bytes::Bytes::from(records)),
-            ..PartitionResult::refused(at, ErrorCode::None)
+            ..PartitionResult::rejected(at, ErrorCode::None)
         }
     }
 
@@ -301,8 +301,8 @@ mod tests {
     fn order(plan: &mut FetchPlan) -> Vec<(i32, i64)> {
         let mut due = Vec::new();
         plan.subscription.take_due(&mut due);
-        let wanted = due.iter().map(|at| &plan.subscription.slot(*at).wanted);
-        wanted.map(|w| (w.partition, w.fetch_offset)).collect()
+        let requested = due.iter().map(|at| &plan.subscription.slot(*at).requested);
+        requested.map(|w| (w.partition, w.fetch_offset)).collect()
     }
 
     #[test]

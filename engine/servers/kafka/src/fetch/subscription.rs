@@ -49,7 +49,7 @@ pub(super) enum TopicKey {
 /// A partition of a subscription.
 pub(super) struct Slot {
     pub(super) topic: TopicKey,
-    pub(super) wanted: FetchPartition,
+    pub(super) requested: FetchPartition,
     /// Partitions are served in this order. One that has returned records moves to the end.
     pub(super) order: u64,
     pub(super) is_duplicate: bool,
@@ -100,18 +100,22 @@ impl Subscription {
     /// Applies a full request: its partitions, in its order, replace the present ones.
     pub(super) fn replace(&mut self, request: &FetchRequest) {
         let first = self.next_order;
-        for (topic, wanted) in partitions(request, self.by_id) {
-            match self.index.get(&(topic.clone(), wanted.partition)).copied() {
+        for (topic, requested) in partitions(request, self.by_id) {
+            match self
+                .index
+                .get(&(topic.clone(), requested.partition))
+                .copied()
+            {
                 Some(at) if self.slots[at].order >= first => {
-                    let at = self.insert(topic, wanted);
+                    let at = self.insert(topic, requested);
                     self.slots[at].is_duplicate = true;
                     self.duplicates.push(at);
                 }
                 Some(at) => {
                     self.move_to_end(at);
-                    self.change(at, wanted);
+                    self.change(at, requested);
                 }
-                None => self.add(topic, wanted),
+                None => self.add(topic, requested),
             }
         }
         self.remove_where(|slot| slot.order < first);
@@ -127,10 +131,10 @@ impl Subscription {
                 }
             }
         }
-        for (topic, wanted) in partitions(request, self.by_id) {
-            match self.index.get(&(topic.clone(), wanted.partition)) {
-                Some(&at) => self.change(at, wanted),
-                None => self.add(topic, wanted),
+        for (topic, requested) in partitions(request, self.by_id) {
+            match self.index.get(&(topic.clone(), requested.partition)) {
+                Some(&at) => self.change(at, requested),
+                None => self.add(topic, requested),
             }
         }
     }
@@ -264,15 +268,15 @@ impl Subscription {
         self.slots.capacity()
     }
 
-    fn add(&mut self, topic: TopicKey, wanted: &FetchPartition) {
-        let at = self.insert(topic.clone(), wanted);
-        self.index.insert((topic, wanted.partition), at);
+    fn add(&mut self, topic: TopicKey, requested: &FetchPartition) {
+        let at = self.insert(topic.clone(), requested);
+        self.index.insert((topic, requested.partition), at);
     }
 
-    fn insert(&mut self, topic: TopicKey, wanted: &FetchPartition) -> usize {
+    fn insert(&mut self, topic: TopicKey, requested: &FetchPartition) -> usize {
         let at = self.slots.insert(Slot {
             topic,
-            wanted: wanted.clone(),
+            requested: requested.clone(),
             order: 0,
             is_duplicate: false,
             result: None,
@@ -287,16 +291,16 @@ impl Subscription {
         at
     }
 
-    fn change(&mut self, at: usize, wanted: &FetchPartition) {
+    fn change(&mut self, at: usize, requested: &FetchPartition) {
         let slot = &mut self.slots[at];
-        if slot.wanted == *wanted {
+        if slot.requested == *requested {
             return;
         }
         let epochs = |it: &FetchPartition| (it.current_leader_epoch, it.last_fetched_epoch);
-        if epochs(&slot.wanted) != epochs(wanted) {
+        if epochs(&slot.requested) != epochs(requested) {
             slot.is_current = false;
         }
-        slot.wanted = wanted.clone();
+        slot.requested = requested.clone();
         if let Some(log) = slot.log {
             self.interest.reads().insert(log, slot.read(at, log));
         }
@@ -317,7 +321,7 @@ impl Subscription {
     fn remove(&mut self, at: usize) {
         self.resolve(at, None);
         let slot = self.slots.remove(at);
-        self.index.remove(&(slot.topic, slot.wanted.partition));
+        self.index.remove(&(slot.topic, slot.requested.partition));
     }
 }
 
@@ -326,17 +330,17 @@ impl Slot {
         PartitionRead {
             at,
             log,
-            offset: self.wanted.fetch_offset,
+            offset: self.requested.fetch_offset,
             max_bytes: self.max_bytes(),
-            leader_epoch: self.wanted.current_leader_epoch,
-            last_fetched_epoch: self.wanted.last_fetched_epoch,
+            leader_epoch: self.requested.current_leader_epoch,
+            last_fetched_epoch: self.requested.last_fetched_epoch,
             resume_at: None,
             at_least_one: false,
         }
     }
 
     pub(super) fn max_bytes(&self) -> usize {
-        usize::try_from(self.wanted.partition_max_bytes).unwrap_or(0)
+        usize::try_from(self.requested.partition_max_bytes).unwrap_or(0)
     }
 
     /// Returns whether the last response left out all its records, or the consumer has moved.
@@ -361,7 +365,7 @@ impl Slot {
             next: self.next,
             backlog: self.backlog,
             is_stable: self.is_current,
-            ..PartitionResult::refused(at, ErrorCode::None)
+            ..PartitionResult::rejected(at, ErrorCode::None)
         }
     }
 
@@ -375,7 +379,7 @@ impl Slot {
     }
 
     fn is_at_next(&self) -> bool {
-        self.next.map(signed) == Some(self.wanted.fetch_offset)
+        self.next.map(signed) == Some(self.requested.fetch_offset)
     }
 
     fn is_idle(&self) -> bool {
@@ -409,6 +413,6 @@ fn partitions(
         topic
             .partitions
             .iter()
-            .map(move |wanted| (key.clone(), wanted))
+            .map(move |requested| (key.clone(), requested))
     })
 }

@@ -24,7 +24,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let illegal = |message: &str| {
-        refused(Failure {
+        rejected(Failure {
             code: ErrorCode::InvalidRequest,
             message: Some(message.to_owned()),
         })
@@ -47,7 +47,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
         subscribed_regex: request.subscribed_topic_regex,
         assignor: request.server_assignor,
         owned,
-        rights: None,
+        permissions: None,
     };
     let pending = call_group(shard, context, Request::ConsumerHeartbeat(heartbeat));
     match pending.await {
@@ -63,7 +63,7 @@ pub(in super::super) async fn consumer_group_heartbeat(
             assignment: assignment.map(assigned),
             ..ConsumerGroupHeartbeatResponse::default()
         },
-        other => refused(failure(other)),
+        other => rejected(failure(other)),
     }
 }
 
@@ -94,7 +94,7 @@ fn assigned(assignment: Vec<OwnedPartitions>) -> ConsumerGroupHeartbeatAssignmen
     }
 }
 
-fn refused(failure: Failure) -> ConsumerGroupHeartbeatResponse {
+fn rejected(failure: Failure) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: failure.code as i16,
         error_message: failure.message,

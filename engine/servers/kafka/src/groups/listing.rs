@@ -125,9 +125,12 @@ struct NameFilter<'a> {
 }
 
 impl<'a> NameFilter<'a> {
-    fn new(wanted: &'a [String]) -> Self {
+    fn new(requested: &'a [String]) -> Self {
         let verdicts = BTreeMap::new();
-        Self { wanted, verdicts }
+        Self {
+            wanted: requested,
+            verdicts,
+        }
     }
 
     fn passes(&mut self, name: &'static str) -> bool {

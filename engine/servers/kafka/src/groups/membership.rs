@@ -48,9 +48,9 @@ pub(in super::super) async fn join_group(
     match pending.await {
         Response::Joined(joined) => joined_response(joined, version),
         Response::MemberIdRequired { member } => {
-            refused_join(ErrorCode::MemberIdRequired, member, version)
+            rejected_join(ErrorCode::MemberIdRequired, member, version)
         }
-        other => refused_join(failure(other).code, member_id, version),
+        other => rejected_join(failure(other).code, member_id, version),
     }
 }
 
@@ -75,7 +75,7 @@ fn joined_response(joined: JoinedGroup, version: i16) -> JoinGroupResponse {
     }
 }
 
-fn refused_join(code: ErrorCode, member_id: String, version: i16) -> JoinGroupResponse {
+fn rejected_join(code: ErrorCode, member_id: String, version: i16) -> JoinGroupResponse {
     JoinGroupResponse {
         error_code: code as i16,
         protocol_name: nullable(None, version),
@@ -142,7 +142,7 @@ pub(in super::super) async fn sync_group(
 const HELD_HEARTBEAT_CLIENTS: [&str; 1] = ["apache-kafka-java"];
 
 /// Returns whether this client tolerates held heartbeats. Unidentified clients are assumed not to.
-pub(in super::super) fn is_patient(hello: &ApiVersionsRequest) -> bool {
+pub(in super::super) fn tolerates_holds(hello: &ApiVersionsRequest) -> bool {
     HELD_HEARTBEAT_CLIENTS.contains(&hello.client_software_name.as_str())
 }
 
@@ -157,14 +157,14 @@ pub(in super::super) async fn heartbeat(
         generation: request.generation_id,
         member: request.member_id,
         instance: request.group_instance_id,
-        can_wait: context.is_patient,
+        can_wait: context.tolerates_holds,
     };
     let (caller, request) = (context.caller(), Request::Heartbeat(heartbeat));
-    let answer = match context.is_patient {
+    let response = match context.tolerates_holds {
         false => groups::call(shard, &caller, request).await,
         true => {
             let behind = &context.behind;
-            let (came, ended) = (behind.clone().came(), behind.clone().ended());
+            let (came, ended) = (behind.clone().arrived(), behind.clone().ended());
             let pending = groups::call_until(shard, &caller, request, came);
             // Withdraw the request if the client disconnects: it may not tolerate the wait, and the
             // coordinator needs to know.
@@ -175,7 +175,7 @@ pub(in super::super) async fn heartbeat(
             or(pending, hung_up).await
         }
     };
-    let code = match answer {
+    let code = match response {
         Response::Done => ErrorCode::None,
         other => failure(other).code,
     };

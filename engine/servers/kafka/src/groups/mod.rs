@@ -37,7 +37,7 @@ use super::operations;
 pub(super) use consumer::consumer_group_heartbeat;
 pub(super) use describe::{consumer_group_describe, share_group_describe};
 pub(super) use listing::{delete_groups, describe_groups, list_groups};
-pub(super) use membership::{heartbeat, is_patient, join_group, leave_group, sync_group};
+pub(super) use membership::{heartbeat, join_group, leave_group, sync_group, tolerates_holds};
 pub(super) use offsets::{
     authorize_offset_commit, authorize_offset_delete, offset_commit, offset_delete, offset_fetch,
 };
@@ -53,12 +53,12 @@ pub(super) use transactional::{authorize_txn_offset_commit, txn_offset_commit};
 pub(super) fn waits_for_members(request: &Request) -> bool {
     match request {
         Request::SyncGroup(sync) => sync.assignments.is_empty(),
-        request => speaks_for_itself(request.api()),
+        request => is_single_member_api(request.api()),
     }
 }
 
 /// Returns whether requests of this API carry the data of a single member only.
-pub(super) fn speaks_for_itself(api: ApiKey) -> bool {
+pub(super) fn is_single_member_api(api: ApiKey) -> bool {
     matches!(
         api,
         ApiKey::JoinGroup

@@ -20,7 +20,7 @@ use millrace_operations::operations::Caller;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;
@@ -55,11 +55,11 @@ pub(in super::super) async fn offset_commit(
                 leader_epoch: epoch(partition.committed_leader_epoch),
                 metadata: partition.committed_metadata.unwrap_or_default(),
             };
-            let wanted = match &name {
+            let requested = match &name {
                 Some(name) => offset_to_commit(shard, name, partition_index, committed),
                 None => Err(ErrorCode::UnknownTopicId),
             };
-            let error_code = match wanted {
+            let error_code = match requested {
                 Ok(offset) => {
                     offsets.push(offset);
                     TO_BE_COMMITTED
@@ -164,7 +164,7 @@ pub(in super::super) async fn offset_fetch(
         let fetch = fetch(request.group_id, None, NONE, topics, require_stable);
         let (fetched, version) = (call(shard, context, fetch).await, context.version);
         let items = fetched.as_ref().map_or(0, Vec::len);
-        return beside(items, move || single_response(fetched, version)).await;
+        return offload(items, move || single_response(fetched, version)).await;
     }
     let mut groups = Vec::with_capacity(request.groups.len());
     let mut pace = shard.pace();
@@ -253,7 +253,7 @@ async fn fetch_group(
     match call(shard, context, fetch).await {
         Ok(offsets) => OffsetFetchResponseGroup {
             group_id,
-            topics: beside(offsets.len(), move || by_topic(offsets, topic)).await,
+            topics: offload(offsets.len(), move || by_topic(offsets, topic)).await,
             error_code: ErrorCode::None as i16,
         },
         Err((code, _)) => OffsetFetchResponseGroup {
@@ -455,10 +455,10 @@ pub(crate) fn authorize_offset_commit(
         }
     };
     if let Err(code) = guard::may_read_group(caller, &request.group_id) {
-        return guard::refuse(response(std::mem::take(&mut request.topics), code));
+        return guard::reject(response(std::mem::take(&mut request.topics), code));
     }
     let denied = guard::take(&mut request.topics, |topic| {
-        let may_read = |name: &str| caller.has_right(Operation::Read, Resource::topic(name));
+        let may_read = |name: &str| caller.has_permission(Operation::Read, Resource::topic(name));
         match topic.name.is_empty() {
             // The handler reports an unknown id, which reveals nothing because ids cannot be guessed.
             true => name_of(shard, topic.topic_id).is_none_or(|name| may_read(&name)),
@@ -473,9 +473,9 @@ pub(crate) fn authorize_offset_delete(
     caller: &Caller<'_>,
     request: &mut OffsetDeleteRequest,
 ) -> Verdict {
-    if let Err(refusal) = caller.may(Operation::Delete, Resource::group(&request.group_id)) {
-        return guard::refuse(OffsetDeleteResponse {
-            error_code: refusal.code as i16,
+    if let Err(rejection) = caller.may(Operation::Delete, Resource::group(&request.group_id)) {
+        return guard::reject(OffsetDeleteResponse {
+            error_code: rejection.code as i16,
             ..Default::default()
         });
     }

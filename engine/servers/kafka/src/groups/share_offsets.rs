@@ -15,7 +15,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, Offset, TopicId};
 use millrace_operations::operations::names::{Operation, TopicRef, find};
 use millrace_operations::operations::share_groups::{self, ShareOffset, StartOffset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
@@ -44,7 +44,7 @@ pub(crate) async fn describe_share_group_offsets(
         let group_id = group.group_id.clone();
         let (topics, error_code, error_message) = parts(match checked.clone() {
             Ok(()) => describe(shard, context, group).await,
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         });
         groups.push(DescribeShareGroupOffsetsResponseGroup {
             group_id,
@@ -63,7 +63,7 @@ async fn describe(
     shard: &Rc<Shard>,
     context: &RequestContext,
     group: DescribeShareGroupOffsetsRequestGroup,
-) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Refusal> {
+) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     let numbers = |all: Vec<i32>| all.into_iter().map(i32::cast_unsigned).collect();
     let topics = group.topics.map(|topics| {
         let topics = topics.into_iter();
@@ -114,7 +114,7 @@ async fn alter(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
-) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Refusal> {
+) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Rejection> {
     check_size(
         request
             .topics
@@ -124,7 +124,7 @@ async fn alter(
     let mut starts = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            let negative = |_| Refusal::new(ErrorCode::InvalidRequest, "an offset is negative");
+            let negative = |_| Rejection::new(ErrorCode::InvalidRequest, "an offset is negative");
             let start = Offset(u64::try_from(partition.start_offset).map_err(negative)?);
             let index = partition.partition_index.cast_unsigned();
             starts.push((topic.topic_name.clone(), index, StartOffset::Offset(start)));
@@ -172,7 +172,7 @@ async fn delete(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
-) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, Refusal> {
+) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, Rejection> {
     check_size(request.topics.iter().map(|topic| (&topic.topic_name, 1)))?;
     let names: Vec<_> = request.topics.into_iter().map(|it| it.topic_name).collect();
     let caller = context.caller();
@@ -191,7 +191,7 @@ async fn delete(
 }
 
 /// Checks the topic names of a request, and the number of partitions named for each.
-fn check_size<'a>(topics: impl Iterator<Item = (&'a String, usize)>) -> Result<(), Refusal> {
+fn check_size<'a>(topics: impl Iterator<Item = (&'a String, usize)>) -> Result<(), Rejection> {
     let mut total = 0;
     for (name, partitions) in topics {
         total += partitions.max(1);
@@ -199,7 +199,7 @@ fn check_size<'a>(topics: impl Iterator<Item = (&'a String, usize)>) -> Result<(
             let message = format!(
                 "the request has a topic name above {MAX_TOPIC_NAME_LEN} bytes, or more than {MAX_NAMED_PARTITIONS} partitions"
             );
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
     }
     Ok(())
@@ -216,9 +216,9 @@ fn topic_id(shard: &Shard, context: &RequestContext, name: &str) -> TopicId {
 }
 
 /// Splits a result into the value, error code and error message of a response.
-fn parts<T: Default>(result: Result<T, Refusal>) -> (T, i16, Option<String>) {
+fn parts<T: Default>(result: Result<T, Rejection>) -> (T, i16, Option<String>) {
     match result {
         Ok(value) => (value, ErrorCode::None as i16, None),
-        Err(refusal) => (T::default(), refusal.code as i16, Some(refusal.message)),
+        Err(rejection) => (T::default(), rejection.code as i16, Some(rejection.message)),
     }
 }

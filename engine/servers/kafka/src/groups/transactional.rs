@@ -33,7 +33,7 @@ pub(in super::super) async fn txn_offset_commit(
 ) -> TxnOffsetCommitResponse {
     let mut offsets = Vec::new();
     // The error of each partition, or `None` if it is to be committed.
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -45,7 +45,7 @@ pub(in super::super) async fn txn_offset_commit(
             };
             let index = partition.partition_index;
             let offset = offset_to_commit(shard, &topic.name, index, committed);
-            refused.push(offset.as_ref().err().copied());
+            rejected.push(offset.as_ref().err().copied());
             offsets.extend(offset);
             partitions.push(index);
         }
@@ -78,10 +78,10 @@ pub(in super::super) async fn txn_offset_commit(
         other => vec![failure(other).code; count],
     };
     let mut codes = codes.into_iter();
-    let mut refused = refused.into_iter();
+    let mut rejected = rejected.into_iter();
     let mut next = || {
-        let refused = refused.next().expect("there is one result per partition");
-        let code = refused.or_else(|| codes.next());
+        let rejected = rejected.next().expect("there is one result per partition");
+        let code = rejected.or_else(|| codes.next());
         let code = code.unwrap_or(ErrorCode::UnknownServerError);
         code_for(Api::TxnOffsetCommit, context.version, code)
     };
@@ -122,7 +122,7 @@ pub(crate) fn authorize_txn_offset_commit(
     };
     let allowed = guard::may_write_transaction(caller, &request.transactional_id);
     if let Err(code) = allowed.and_then(|()| guard::may_read_group(caller, &request.group_id)) {
-        return guard::refuse(response(std::mem::take(&mut request.topics), code));
+        return guard::reject(response(std::mem::take(&mut request.topics), code));
     }
     let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
     guard::withhold(response(denied, guard::TOPIC_DENIED))

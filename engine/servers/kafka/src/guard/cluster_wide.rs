@@ -2,18 +2,20 @@
 
 use millrace_kafka::{ApiKey, Response};
 use millrace_operations::operations::Caller;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
-use millrace_security::requirements::{Need, On, Requirement, Right, When, needs_of};
+use millrace_security::requirements::{
+    Need, On, RequiredPermission, Requirement, When, required_permissions,
+};
 use millrace_security::rules::Resource;
 
-use super::{Verdict, allow, refuse};
+use super::{Verdict, allow, reject};
 
 /// Rejects a request if its client lacks the API's cluster permission. `deny` builds the response.
 pub(crate) fn authorize_cluster(
     caller: &Caller<'_>,
     api: ApiKey,
-    deny: impl FnOnce(&Refusal) -> Response,
+    deny: impl FnOnce(&Rejection) -> Response,
 ) -> Verdict {
     // If the two tables disagree, close the connection instead of serving the request unchecked.
     let Some(operation) = cluster_permission(api) else {
@@ -21,13 +23,13 @@ pub(crate) fn authorize_cluster(
     };
     match caller.may(operation, Resource::CLUSTER) {
         Ok(()) => allow(),
-        Err(refusal) => refuse(deny(&refusal)),
+        Err(rejection) => reject(deny(&rejection)),
     }
 }
 
 /// Returns the cluster permission that an API always requires, if that is its only requirement.
 pub(crate) fn cluster_permission(api: ApiKey) -> Option<Operation> {
-    let Requirement::Needs(needs) = needs_of(api) else {
+    let Requirement::Needs(needs) = required_permissions(api) else {
         return None;
     };
     match needs {
@@ -36,7 +38,7 @@ pub(crate) fn cluster_permission(api: ApiKey) -> Option<Operation> {
                 when: When::Always,
                 any_of:
                     [
-                        Right {
+                        RequiredPermission {
                             operation,
                             on: On::Named(ResourceType::Cluster),
                         },

@@ -21,7 +21,7 @@ pub(crate) fn take_topics<T>(
     name: impl Fn(&T) -> &String,
 ) -> Vec<T> {
     take(topics, |topic| {
-        caller.has_right(operation, Resource::topic(name(topic)))
+        caller.has_permission(operation, Resource::topic(name(topic)))
     })
 }
 
@@ -33,11 +33,11 @@ pub(crate) fn each<T, U>(all: Vec<T>, response: impl Fn(T) -> U) -> Vec<U> {
 /// Checks the `Write` permission on a transactional id. Returns the error code of a denial.
 pub(crate) fn may_write_transaction(caller: &Caller<'_>, id: &str) -> Result<(), i16> {
     let allowed = caller.may(Operation::Write, Resource::transactional_id(id));
-    allowed.map_err(|refusal| refusal.code as i16)
+    allowed.map_err(|rejection| rejection.code as i16)
 }
 
 /// Checks the `Read` permission on a group. Returns the error code of a denial.
 pub(crate) fn may_read_group(caller: &Caller<'_>, group: &str) -> Result<(), i16> {
     let allowed = caller.may(Operation::Read, Resource::group(group));
-    allowed.map_err(|refusal| refusal.code as i16)
+    allowed.map_err(|rejection| rejection.code as i16)
 }

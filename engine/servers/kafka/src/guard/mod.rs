@@ -35,21 +35,21 @@ pub(super) use items::{
 
 /// The result of authorizing a request. An error rejects the whole request, with a response or by
 /// closing the connection.
-pub(super) type Verdict = Result<Withheld, Option<Box<Response>>>;
+pub(super) type Verdict = Result<DeniedItems, Option<Box<Response>>>;
 
 /// The items removed from a request.
-pub(super) enum Withheld {
+pub(super) enum DeniedItems {
     Nothing,
     /// Errors to add to the response.
-    Refusals(Box<Response>),
+    Rejections(Box<Response>),
 }
 
-impl Withheld {
+impl DeniedItems {
     /// Adds the errors of the removed items to a reply.
     pub(super) fn add_to(self, reply: Reply) -> Reply {
         match (self, reply) {
-            (Self::Refusals(refusals), Reply::Response(response)) => {
-                Reply::Response(apis::with_refusals(response, *refusals))
+            (Self::Rejections(rejections), Reply::Response(response)) => {
+                Reply::Response(apis::with_rejections(response, *rejections))
             }
             (_, reply) => reply,
         }
@@ -63,11 +63,11 @@ pub(super) async fn serve(
     mut request: Request,
     memory: Memory,
 ) -> Reply {
-    let withheld = match authorize(shard, context, &mut request) {
-        Ok(withheld) => withheld,
-        Err(refused) => return rejection(refused),
+    let denied = match authorize(shard, context, &mut request) {
+        Ok(denied) => denied,
+        Err(rejected) => return rejection(rejected),
     };
-    withheld.add_to(dispatch::serve(shard, context, request, memory).await)
+    denied.add_to(dispatch::serve(shard, context, request, memory).await)
 }
 
 /// Removes the unauthorized items from a request, or rejects the whole request.
@@ -85,15 +85,15 @@ pub(super) fn rejection(response: Option<Box<Response>>) -> Reply {
 
 /// Serves the whole request.
 pub(super) fn allow() -> Verdict {
-    Ok(Withheld::Nothing)
+    Ok(DeniedItems::Nothing)
 }
 
 /// Serves what is left of the request, and adds these errors to its response.
-pub(super) fn withhold(refusals: impl Into<Response>) -> Verdict {
-    Ok(Withheld::Refusals(Box::new(refusals.into())))
+pub(super) fn withhold(rejections: impl Into<Response>) -> Verdict {
+    Ok(DeniedItems::Rejections(Box::new(rejections.into())))
 }
 
 /// Rejects the whole request with this response.
-pub(super) fn refuse(response: impl Into<Response>) -> Verdict {
+pub(super) fn reject(response: impl Into<Response>) -> Verdict {
     Err(Some(Box::new(response.into())))
 }

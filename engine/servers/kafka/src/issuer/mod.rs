@@ -17,7 +17,7 @@ use millrace_model::ShardId;
 use millrace_operations::operations::logins::Logins;
 use millrace_runtime::sleep;
 use millrace_security::token::{IssuerSettings, KeyRefresh, KeySet, KeySetSource, TokenVerifier};
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::shard::Shard;
 
 use crate::KafkaShard;
@@ -28,8 +28,8 @@ const REPEAT_ERROR_MS: u64 = 60_000;
 /// Notifications for the key refresh task on shard 0.
 #[derive(Default)]
 pub(crate) struct Issuer {
-    configured: Notice,
-    key_is_missing: Notice,
+    configured: Notify,
+    key_is_missing: Notify,
 }
 
 impl Issuer {

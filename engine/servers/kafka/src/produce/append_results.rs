@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use millrace_model::ErrorCode;
 use millrace_model::batch::RecordFault;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
-use millrace_shard::partition::BatchRefusal;
+use millrace_shard::partition::BatchRejection;
 use millrace_shard::trace::Trace;
 
 use super::per_batch::PerBatch;
@@ -31,25 +31,25 @@ pub(crate) struct AppendResult {
     pub(crate) settled: Option<(Trace, Instant)>,
 }
 
-impl From<Refusal> for AppendResult {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for AppendResult {
+    fn from(rejection: Rejection) -> Self {
         Self {
-            code: refusal.code,
+            code: rejection.code,
             base_offset: 0,
             append_timestamp: -1,
             log_start: 0,
-            message: Some(refusal.message),
+            message: Some(rejection.message),
             records: Vec::new(),
             settled: None,
         }
     }
 }
 
-impl From<BatchRefusal> for AppendResult {
-    fn from(BatchRefusal { refusal, records }: BatchRefusal) -> Self {
+impl From<BatchRejection> for AppendResult {
+    fn from(BatchRejection { rejection, records }: BatchRejection) -> Self {
         Self {
             records,
-            ..refusal.into()
+            ..rejection.into()
         }
     }
 }
@@ -71,8 +71,8 @@ impl From<Outcome> for AppendResult {
 
 /// Receives the results of batches, including rejections with their details.
 pub(crate) trait ResultSink: Settle {
-    /// Records the result of the batch at `place`.
-    fn set(&self, place: LaneSlot, result: AppendResult);
+    /// Records the result of the batch at `slot`.
+    fn set(&self, slot: LaneSlot, result: AppendResult);
 }
 
 /// The results of a request's batches, one slot per batch.
@@ -89,7 +89,7 @@ pub(crate) struct AppendResults {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlowestBatch {
     /// Its index in the request.
-    pub(super) place: LaneSlot,
+    pub(super) slot: LaneSlot,
     /// Its stage timings until it was stored.
     pub(super) trace: Trace,
     /// When it was stored.
@@ -106,9 +106,9 @@ impl AppendResults {
         }
     }
 
-    /// Records that the batch at `place` was rejected.
-    pub(crate) fn refuse(&self, place: LaneSlot, refusal: Refusal) {
-        self.set(place, refusal.into());
+    /// Records that the batch at `slot` was rejected.
+    pub(crate) fn reject(&self, slot: LaneSlot, rejection: Rejection) {
+        self.set(slot, rejection.into());
     }
 
     /// Returns whether every batch has a result.
@@ -143,13 +143,13 @@ impl AppendResults {
 }
 
 impl ResultSink for AppendResults {
-    fn set(&self, place: LaneSlot, result: AppendResult) {
+    fn set(&self, slot: LaneSlot, result: AppendResult) {
         if let Some((trace, due)) = result.settled
             && self.last.get().is_none_or(|last| last.due <= due)
         {
-            self.last.set(Some(SlowestBatch { place, trace, due }));
+            self.last.set(Some(SlowestBatch { slot, trace, due }));
         }
-        let at = usize::try_from(place.0).expect("the batch index is small");
+        let at = usize::try_from(slot.0).expect("the batch index is small");
         if let Some(results) = &mut *self.results.borrow_mut() {
             let before = results[at].replace(result);
             assert!(before.is_none(), "each batch has only one result");
@@ -164,7 +164,7 @@ impl ResultSink for AppendResults {
 }
 
 impl Settle for AppendResults {
-    fn settle(&self, place: LaneSlot, outcome: Outcome) {
-        self.set(place, outcome.into());
+    fn settle(&self, slot: LaneSlot, outcome: Outcome) {
+        self.set(slot, outcome.into());
     }
 }

@@ -33,18 +33,18 @@ pub(crate) fn authorize(
             |_| true,
         )
     };
-    let refused = match allowed {
+    let rejected = match allowed {
         Ok(()) => guard::take(&mut request.topic_data, may_write),
         Err(_) => std::mem::take(&mut request.topic_data),
     };
-    if refused.is_empty() {
+    if rejected.is_empty() {
         return guard::allow();
     }
     if request.acks == 0 {
         return Err(None);
     }
     let code = allowed.err().unwrap_or(guard::TOPIC_DENIED);
-    let responses = refused.into_iter().map(|it| TopicProduceResponse {
+    let responses = rejected.into_iter().map(|it| TopicProduceResponse {
         partition_responses: guard::each(it.partition_data, |of| PartitionProduceResponse {
             index: of.index,
             error_code: code,
@@ -54,12 +54,12 @@ pub(crate) fn authorize(
         name: it.name,
         topic_id: it.topic_id,
     });
-    let refusals = ProduceResponse {
+    let rejections = ProduceResponse {
         responses: responses.collect(),
         ..Default::default()
     };
     match request.topic_data.is_empty() {
-        true => guard::refuse(refusals),
-        false => guard::withhold(refusals),
+        true => guard::reject(rejections),
+        false => guard::withhold(rejections),
     }
 }

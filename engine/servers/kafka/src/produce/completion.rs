@@ -7,12 +7,12 @@ use std::time::Instant;
 
 use millrace_kafka::ProduceRequest;
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::forwarding::ForwardedRequest;
 use super::per_batch::PerBatch;
-use super::{AppendResult, AppendResults, Placed, account, response};
+use super::{AppendResult, AppendResults, BatchContext, account, response};
 use crate::connection::Memory;
 use crate::context::RequestContext;
 use crate::dispatch::Reply;
@@ -24,7 +24,7 @@ pub(crate) struct PendingProduce {
     pub(crate) deadline: Option<Instant>,
     /// The request without its records.
     pub(super) request: ProduceRequest,
-    pub(super) placed: PerBatch<Placed>,
+    pub(super) placed: PerBatch<BatchContext>,
     pub(super) forwarded: Option<Arc<ForwardedRequest>>,
     pub(super) _memory: Rc<Memory>,
 }
@@ -90,7 +90,7 @@ impl CompletedProduce {
 }
 
 /// Adds a message to storage errors, which carry only a code. Clients log it.
-async fn explain(shard: &Rc<Shard>, results: &mut [Option<AppendResult>], placed: &[Placed]) {
+async fn explain(shard: &Rc<Shard>, results: &mut [Option<AppendResult>], placed: &[BatchContext]) {
     for (result, placed) in results.iter_mut().zip(placed) {
         let (Some(result), Some(log)) = (result, placed.log) else {
             continue;
@@ -109,7 +109,7 @@ async fn explain(shard: &Rc<Shard>, results: &mut [Option<AppendResult>], placed
 async fn confirm_fatal_errors(
     shard: &Rc<Shard>,
     results: &mut [Option<AppendResult>],
-    placed: &[Placed],
+    placed: &[BatchContext],
 ) {
     for (result, placed) in results.iter_mut().zip(placed) {
         let (Some(result), Some(log)) = (result, placed.log) else {
@@ -124,7 +124,7 @@ async fn confirm_fatal_errors(
         };
         if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
             let message = "another broker now leads the partition";
-            *result = Refusal::new(ErrorCode::NotLeaderOrFollower, message).into();
+            *result = Rejection::new(ErrorCode::NotLeaderOrFollower, message).into();
         }
     }
 }

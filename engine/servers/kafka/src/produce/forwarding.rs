@@ -75,8 +75,8 @@ impl ProduceMailboxes {
 impl ForwardedRequest {
     /// Moves the results that the owners have added so far.
     pub(super) fn collect_into(&self, results: &AppendResults) {
-        for (place, result) in self.results.take() {
-            results.set(place, result);
+        for (slot, result) in self.results.take() {
+            results.set(slot, result);
         }
     }
 }
@@ -132,9 +132,9 @@ impl Forwarder {
         self.mailbox(shard).take(&mut items, None);
         for item in items.drain(..) {
             match item {
-                Item::Batch(Forward { place, placed }, request) => {
+                Item::Batch(Forward { slot, placed }, request) => {
                     let arrival = request.arrival;
-                    let key = self.batches.borrow_mut().insert((request, place));
+                    let key = self.batches.borrow_mut().insert((request, slot));
                     append_one(shard, placed, arrival, None, self, LaneSlot(key as u64));
                 }
                 Item::Complete(key) => {
@@ -169,8 +169,8 @@ impl Forwarder {
 impl ResultSink for Forwarder {
     fn set(&self, key: LaneSlot, result: AppendResult) {
         let key = usize::try_from(key.0).expect("the key comes from the table");
-        let (request, place) = remove(&self.batches, key);
-        if request.results.add((place, result)) {
+        let (request, slot) = remove(&self.batches, key);
+        if request.results.add((slot, result)) {
             self.push(request.origin, Item::Complete(request.key));
         }
     }

@@ -37,7 +37,7 @@ use millrace_model::{
 use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_operations::operations::records;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition;
 use millrace_shard::clock;
 use millrace_shard::faults;
@@ -69,7 +69,7 @@ const FIRST_WITH_ZSTD: i16 = 7;
 const FIRST_WITH_LEADERS: i16 = 10;
 
 /// Lower limit on the request timeout: enough for a local write on a busy device.
-const LEAST_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Dispatches the batches of a Produce request.
 pub(super) fn start(
@@ -94,18 +94,18 @@ pub(super) fn start(
         -1..=1 => Ok(()),
         other => {
             let message = format!("acks must be 0, 1 or -1, not {other}");
-            Err(Refusal::new(ErrorCode::InvalidRequiredAcks, message))
+            Err(Rejection::new(ErrorCode::InvalidRequiredAcks, message))
         }
     };
     let transaction = transaction::of(&request, context.version);
-    let refused = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
+    let rejected = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
     let batches = count(&request);
     let append_results = Rc::new(AppendResults::new(batches));
     let mut plan = Plan::new(shard, batches);
-    let terms = match &refused {
+    let terms = match &rejected {
         None => Ok(transaction.as_ref()),
-        Some(refusal) => Err(refusal),
+        Some(rejection) => Err(rejection),
     };
     plan.fill(shard, context, &request, &append_results, terms);
     let forwarded = plan.begin(shard, arrival, &append_results, &memory);
@@ -136,13 +136,13 @@ fn count(request: &ProduceRequest) -> usize {
 /// Returns how long to wait for other replicas. Kafka does not wait for its own disk, so clients
 /// may set a timeout shorter than a local write; it is raised to allow for that.
 fn timeout(request: &ProduceRequest) -> Duration {
-    let stated = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    stated.max(LEAST_TIMEOUT)
+    let declared = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    declared.max(MIN_TIMEOUT)
 }
 
 /// A batch and its index in the request, to be sent to the shard that owns its log.
 struct Forward {
-    place: LaneSlot,
+    slot: LaneSlot,
     placed: PlacedBatch,
 }
 
@@ -160,12 +160,12 @@ struct PlacedBatch {
 struct Plan {
     here: PerBatch<Forward>,
     elsewhere: PerBatch<Forward>,
-    placed: PerBatch<Placed>,
+    placed: PerBatch<BatchContext>,
 }
 
 /// Per-batch information needed to build the response.
 #[derive(Clone, Copy)]
-struct Placed {
+struct BatchContext {
     /// The target log, unless the batch was rejected immediately.
     log: Option<LogId>,
     /// Whether the topic uses `LogAppendTime`.
@@ -190,18 +190,18 @@ impl Plan {
         context: &RequestContext,
         request: &ProduceRequest,
         append_results: &AppendResults,
-        terms: Result<Option<&InTransaction>, &Refusal>,
+        terms: Result<Option<&InTransaction>, &Rejection>,
     ) {
         let (caller, cluster) = (context.caller(), shard.metadata().cluster());
         for topic in &request.topic_data {
             let named = names::find_in(&cluster, topic_ref(context, topic));
             for partition in &topic.partition_data {
-                let place = LaneSlot(self.placed.len() as u64);
+                let slot = LaneSlot(self.placed.len() as u64);
                 let mut takes_append_time = false;
                 let checked = match (terms, &named) {
-                    (Err(refusal), _) | (Ok(_), Err(refusal)) => Err(refusal.clone()),
+                    (Err(rejection), _) | (Ok(_), Err(rejection)) => Err(rejection.clone()),
                     (Ok(_), Ok(named)) => named.partition(partition.index).and_then(|log| {
-                        faults::strike(faults::FaultTarget::Produce, named.name)?;
+                        faults::trigger(faults::FaultTarget::Produce, named.name)?;
                         let takes = records::admit_producer(shard, &caller, log)?;
                         takes_append_time =
                             takes.settings.message_timestamp_type == TimestampType::LogAppendTime;
@@ -211,7 +211,7 @@ impl Plan {
                         ))
                     }),
                 };
-                self.placed.push(Placed {
+                self.placed.push(BatchContext {
                     log: checked.as_ref().ok().map(|(log, _)| *log),
                     takes_append_time,
                 });
@@ -224,14 +224,14 @@ impl Plan {
                             transaction: transaction.cloned(),
                             batch,
                             validation: context.sampler.validation(compression),
-                            behind: unplaced::refused_before(shard, topic, partition),
+                            behind: unplaced::rejected_before(shard, topic, partition),
                         };
-                        self.add(shard, Forward { place, placed });
+                        self.add(shard, Forward { slot, placed });
                     }
-                    Err(refusal) => {
-                        unplaced::note_refused(shard, topic, partition, refusal.code);
-                        shard.metrics().refused(refusal.code);
-                        append_results.refuse(place, refusal);
+                    Err(rejection) => {
+                        unplaced::record_rejected(shard, topic, partition, rejection.code);
+                        shard.metrics().rejected(rejection.code);
+                        append_results.reject(slot, rejection);
                     }
                 }
             }
@@ -262,9 +262,9 @@ impl Plan {
             let forwarder = shard.service::<KafkaShard>().forwarder();
             forwarder.forward(shard, foreign, arrival, append_results, memory)
         });
-        for Forward { place, placed } in std::mem::take(&mut self.here).into_items() {
+        for Forward { slot, placed } in std::mem::take(&mut self.here).into_items() {
             let memory = Some(Rc::clone(memory));
-            append_one(shard, placed, arrival, memory, append_results, place);
+            append_one(shard, placed, arrival, memory, append_results, slot);
         }
         forwarded
     }
@@ -274,11 +274,11 @@ impl Plan {
 fn account(
     shard: &Shard,
     context: &RequestContext,
-    placed: &[Placed],
+    placed: &[BatchContext],
     last: SlowestBatch,
     now: Instant,
 ) {
-    let at = usize::try_from(last.place.0).expect("the batch index is small");
+    let at = usize::try_from(last.slot.0).expect("the batch index is small");
     let Some(log) = placed[at].log else {
         return;
     };
@@ -306,7 +306,7 @@ fn append_one(
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
     append_results: &Rc<impl ResultSink + 'static>,
-    place: LaneSlot,
+    slot: LaneSlot,
 ) {
     let append_results = Rc::clone(append_results);
     let one = Append {
@@ -318,7 +318,7 @@ fn append_one(
         behind: placed.behind,
         arrival,
         append_results,
-        place,
+        slot,
         growth: None,
         _memory: memory,
     };
@@ -338,34 +338,34 @@ fn check(
     partition: &PartitionProduceData,
     version: i16,
     limit: usize,
-) -> Result<(Bytes, Compression), Refusal> {
-    let refuse = |code, message: &str| Err(Refusal::new(code, message));
+) -> Result<(Bytes, Compression), Rejection> {
+    let reject = |code, message: &str| Err(Rejection::new(code, message));
     let Some(records) = partition.records.as_ref().filter(|set| !set.is_empty()) else {
-        return refuse(ErrorCode::InvalidRecord, "the request has no record batch");
+        return reject(ErrorCode::InvalidRecord, "the request has no record batch");
     };
     let header = BatchHeader::parse(records).map_err(|error| {
         // Check the whole batch, to distinguish corruption in transit from a malformed batch.
         let error = RecordBatch::check(records).err().unwrap_or(error);
-        Refusal::new(code_of(&error, records.len()), error.to_string())
+        Rejection::new(code_of(&error, records.len()), error.to_string())
     })?;
     match header.len.cmp(&records.len()) {
         Ordering::Equal => {}
         Ordering::Less => {
             let message = "a request must have exactly one record batch for a partition";
-            return refuse(ErrorCode::InvalidRecord, message);
+            return reject(ErrorCode::InvalidRecord, message);
         }
         Ordering::Greater => {
-            return refuse(ErrorCode::InvalidRecord, "the record batch is truncated");
+            return reject(ErrorCode::InvalidRecord, "the record batch is truncated");
         }
     }
     if header.base_offset != Offset::ZERO {
         let message = "the base offset of a producer's batch must be 0";
-        return refuse(ErrorCode::InvalidRecord, message);
+        return reject(ErrorCode::InvalidRecord, message);
     }
     records::check_batch_len(header.len, limit)?;
     if header.compression == Compression::Zstd && version < FIRST_WITH_ZSTD {
         let message = "zstd requires Produce version 7 or later";
-        return refuse(ErrorCode::UnsupportedCompressionType, message);
+        return reject(ErrorCode::UnsupportedCompressionType, message);
     }
     Ok((records.clone(), header.compression))
 }
@@ -375,8 +375,10 @@ fn code_of(error: &BatchError, len: usize) -> ErrorCode {
     match error {
         // Kafka would find no batch here, or one in an old format.
         BatchError::TooShort { .. } | BatchError::Magic(0 | 1) => ErrorCode::InvalidRecord,
-        BatchError::Length { stated } if *stated > len => ErrorCode::InvalidRecord,
-        BatchError::Length { stated } if *stated > MAX_BATCH_LEN => ErrorCode::MessageTooLarge,
+        BatchError::Length { stated: declared } if *declared > len => ErrorCode::InvalidRecord,
+        BatchError::Length { stated: declared } if *declared > MAX_BATCH_LEN => {
+            ErrorCode::MessageTooLarge
+        }
         error => error.code(),
     }
 }
@@ -386,7 +388,7 @@ fn response(
     context: &RequestContext,
     request: ProduceRequest,
     results: PerBatch<Option<AppendResult>>,
-    placed: &[Placed],
+    placed: &[BatchContext],
 ) -> ProduceResponse {
     let append_times = placed.iter().map(|placed| placed.takes_append_time);
     let is_in_transaction = request.transactional_id.is_some();
@@ -404,7 +406,7 @@ fn response(
             .map_or(ErrorCode::None, |result| result.code);
         let leader = match code {
             ErrorCode::None => leaders.next(topic, index),
-            code => leaders.instead(code, topic, index),
+            code => leaders.current_leader_hint(code, topic, index),
         };
         let leader = leader.map(|leader| ProduceLeaderIdAndEpoch {
             leader_id: leader.id,
@@ -444,7 +446,7 @@ fn partition_response(
     result: Option<AppendResult>,
     takes_append_time: bool,
 ) -> PartitionProduceResponse {
-    let refused = |code: ErrorCode, message| PartitionProduceResponse {
+    let rejected = |code: ErrorCode, message| PartitionProduceResponse {
         index,
         error_code: code as i16,
         base_offset: -1,
@@ -454,13 +456,13 @@ fn partition_response(
         ..Default::default()
     };
     match result {
-        None => refused(
+        None => rejected(
             ErrorCode::RequestTimedOut,
             Some("the batch was not stored in time; it may be stored later".to_owned()),
         ),
         Some(result) if result.code != ErrorCode::None => PartitionProduceResponse {
             record_errors: result.records.into_iter().map(record_error).collect(),
-            ..refused(to_kafka_code(result.code), result.message)
+            ..rejected(to_kafka_code(result.code), result.message)
         },
         Some(result) => PartitionProduceResponse {
             index,

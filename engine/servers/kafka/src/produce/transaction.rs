@@ -3,7 +3,7 @@
 use millrace_kafka::ProduceRequest;
 use millrace_model::{BatchHeader, ErrorCode, TransactionFlow};
 use millrace_operations::coordinator::transactions::InTransaction;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 /// The first version in which the leader adds a partition to the transaction on its first batch.
 const FIRST_THAT_JOINS: i16 = 12;
@@ -13,7 +13,10 @@ const FIRST_THAT_JOINS: i16 = 12;
 /// # Errors
 /// A batch is transactional but the request has no transactional id, or the transactional batches
 /// are from different producers.
-pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTransaction>, Refusal> {
+pub(super) fn of(
+    request: &ProduceRequest,
+    version: i16,
+) -> Result<Option<InTransaction>, Rejection> {
     let topics = request.topic_data.iter();
     let partitions = topics.flat_map(|topic| &topic.partition_data);
     let batches = partitions.filter_map(|partition| partition.records.as_ref());
@@ -27,12 +30,12 @@ pub(super) fn of(request: &ProduceRequest, version: i16) -> Result<Option<InTran
     let Some(id) = request.transactional_id.as_deref() else {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
         let message = "the batch is transactional, but the request has no transactional id";
-        return Err(Refusal::new(code, message));
+        return Err(Rejection::new(code, message));
     };
     if producers.any(|producer| producer != first) {
         let code = ErrorCode::InvalidProducerIdMapping;
         let message = "the batches of a transaction must be from one producer";
-        return Err(Refusal::new(code, message));
+        return Err(Rejection::new(code, message));
     }
     Ok(Some(InTransaction {
         id: id.into(),

@@ -11,7 +11,7 @@ use millrace_shard::shard::Shard;
 use crate::KafkaShard;
 
 /// Records a rejected batch. Invalid topic names are ignored, because they can be 32 KiB long.
-pub(super) fn note_refused(
+pub(super) fn record_rejected(
     shard: &Shard,
     topic: &TopicProduceData,
     partition: &PartitionProduceData,
@@ -27,7 +27,7 @@ pub(super) fn note_refused(
 }
 
 /// Takes the rejection recorded for this batch's producer, if any.
-pub(super) fn refused_before(
+pub(super) fn rejected_before(
     shard: &Shard,
     topic: &TopicProduceData,
     partition: &PartitionProduceData,

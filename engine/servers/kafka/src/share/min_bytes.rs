@@ -14,7 +14,7 @@ use millrace_model::{LogId, Offset};
 use millrace_operations::operations::queues::{
     self, Delivery, FetchLimits, PartitionRecords, ShareSession,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
@@ -45,7 +45,7 @@ pub(super) async fn fill(
     limits: FetchLimits,
     threshold: Threshold,
     first: Delivery,
-) -> Result<Vec<Delivery>, Refusal> {
+) -> Result<Vec<Delivery>, Rejection> {
     let mut contents = Contents {
         left: FetchLimits {
             max_bytes: limits.max_bytes.min(MAX_FILLED),

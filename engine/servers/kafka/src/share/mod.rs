@@ -19,7 +19,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::names::Operation;
 use millrace_operations::operations::queues::{self, Delivery, FetchLimits};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::rules::Resource;
 use millrace_shard::notice::Signal;
 use millrace_shard::shard::Shard;
@@ -79,7 +79,7 @@ impl<'a> Handler<'a> {
         }
     }
 
-    async fn fetch(&mut self, mut request: ShareFetchRequest) -> Result<Results, Refusal> {
+    async fn fetch(&mut self, mut request: ShareFetchRequest) -> Result<Results, Rejection> {
         let key = self.authorize(request.group_id.take(), request.member_id.take())?;
         let (limits, forgotten) = (request::limits(&request)?, forgotten(&request)?);
         let named = request::partitions(request.topics, request.is_renew_ack)?;
@@ -115,7 +115,10 @@ impl<'a> Handler<'a> {
         .await
     }
 
-    async fn acknowledge(&mut self, request: ShareAcknowledgeRequest) -> Result<Results, Refusal> {
+    async fn acknowledge(
+        &mut self,
+        request: ShareAcknowledgeRequest,
+    ) -> Result<Results, Rejection> {
         let key = self.authorize(request.group_id, request.member_id)?;
         let named = request::partitions(request.topics, request.is_renew_ack)?;
         match request.share_session_epoch {
@@ -132,7 +135,7 @@ impl<'a> Handler<'a> {
         &mut self,
         group: Option<String>,
         member: Option<String>,
-    ) -> Result<SessionKey, Refusal> {
+    ) -> Result<SessionKey, Rejection> {
         let key = request::session_key(group, member)?;
         self.context
             .caller()
@@ -146,7 +149,7 @@ impl<'a> Handler<'a> {
         session: &Session,
         named: &NamedPartitions,
         forgotten: Vec<LogId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let consumer = &session.consumer;
         // An unknown topic is added too: the client may have newer metadata, and names it only once.
         for log in named.keys().filter_map(|key| key.log()) {
@@ -162,7 +165,7 @@ impl<'a> Handler<'a> {
     fn within_quota(&self, limits: FetchLimits) -> FetchLimits {
         let allowed = match &self.context.charge {
             Some(charge) if charge.withholds_records() => 0,
-            Some(charge) => charge.most_to_fetch().unwrap_or(usize::MAX).max(1),
+            Some(charge) => charge.max_to_fetch().unwrap_or(usize::MAX).max(1),
             None => usize::MAX,
         };
         FetchLimits {
@@ -179,7 +182,7 @@ impl<'a> Handler<'a> {
         named: NamedPartitions,
         limits: FetchLimits,
         threshold: Threshold,
-    ) -> Result<Results, Refusal> {
+    ) -> Result<Results, Rejection> {
         let Some(_turn) = session.fetch_turn() else {
             return self.commit(session, named).await;
         };
@@ -214,7 +217,7 @@ impl<'a> Handler<'a> {
     }
 
     /// Commits the last acknowledgements of a session, and releases its other records.
-    async fn close(&self, key: &SessionKey, named: NamedPartitions) -> Result<Results, Refusal> {
+    async fn close(&self, key: &SessionKey, named: NamedPartitions) -> Result<Results, Rejection> {
         let session = self.sessions.resume(self.shard, key, FINAL_EPOCH)?;
         let results = self.commit(&session, named).await;
         session.close(self.shard);
@@ -222,7 +225,11 @@ impl<'a> Handler<'a> {
     }
 
     /// Commits acknowledgements. Every named partition gets an entry, which the Java client requires.
-    async fn commit(&self, session: &Session, named: NamedPartitions) -> Result<Results, Refusal> {
+    async fn commit(
+        &self,
+        session: &Session,
+        named: NamedPartitions,
+    ) -> Result<Results, Rejection> {
         let (mut results, mut valid) = (Results::default(), Vec::new());
         for (key, ranges) in named {
             let entry = results.entry(key);
@@ -231,7 +238,7 @@ impl<'a> Handler<'a> {
                     entry.error_code = ErrorCode::UnknownTopicOrPartition as i16;
                     entry.acknowledge_error_code = entry.error_code;
                 }
-                (_, Err(refusal)) => results.fail_acknowledgement(key, refusal),
+                (_, Err(rejection)) => results.fail_acknowledgement(key, rejection),
                 (_, Ok(ranges)) if ranges.is_empty() => {}
                 (Some(log), Ok(ranges)) => valid.push((key, (log, ranges))),
             }
@@ -242,13 +249,13 @@ impl<'a> Handler<'a> {
                 queues::acknowledge(self.shard, &self.context.caller(), &session.consumer, valid)
                     .await?;
             for (key, outcome) in keys.into_iter().zip(outcomes) {
-                outcome.unwrap_or_else(|refusal| results.fail_acknowledgement(key, refusal));
+                outcome.unwrap_or_else(|rejection| results.fail_acknowledgement(key, rejection));
             }
         }
         Ok(results)
     }
 
-    fn response(&self, results: Result<Results, Refusal>) -> ShareFetchResponse {
+    fn response(&self, results: Result<Results, Rejection>) -> ShareFetchResponse {
         response::fetch(
             results,
             self.lock_ms,

@@ -7,7 +7,7 @@ use millrace_model::{ErrorCode, LogId, Offset, PartitionId, TopicId};
 use millrace_operations::operations::queues::{
     AcknowledgeType, Acknowledgement, AcquireMode, FetchLimits,
 };
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::session::SessionKey;
 
@@ -28,7 +28,7 @@ pub(crate) struct PartitionKey {
 }
 
 /// The partitions of a request, each with its acknowledgements or the reason why they are invalid.
-pub(super) type NamedPartitions = BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Refusal>>;
+pub(super) type NamedPartitions = BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Rejection>>;
 
 impl PartitionKey {
     pub(super) fn of(log: LogId) -> Self {
@@ -50,14 +50,14 @@ impl PartitionKey {
     }
 }
 
-pub(super) fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+pub(super) fn invalid(message: impl Into<String>) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, message)
 }
 
 pub(super) fn session_key(
     group: Option<String>,
     member: Option<String>,
-) -> Result<SessionKey, Refusal> {
+) -> Result<SessionKey, Rejection> {
     let (group, member) = (group.unwrap_or_default(), member.unwrap_or_default());
     if group.is_empty() || !(1..=MAX_MEMBER_ID_LEN).contains(&member.len()) {
         return Err(invalid(format!(
@@ -67,7 +67,7 @@ pub(super) fn session_key(
     Ok(SessionKey { group, member })
 }
 
-pub(super) fn limits(request: &ShareFetchRequest) -> Result<FetchLimits, Refusal> {
+pub(super) fn limits(request: &ShareFetchRequest) -> Result<FetchLimits, Rejection> {
     let amounts = [
         request.max_wait_ms,
         request.min_bytes,
@@ -92,7 +92,7 @@ pub(super) fn limits(request: &ShareFetchRequest) -> Result<FetchLimits, Refusal
 }
 
 /// Returns the partitions that a request removes from its session.
-pub(crate) fn forgotten(request: &ShareFetchRequest) -> Result<Vec<LogId>, Refusal> {
+pub(crate) fn forgotten(request: &ShareFetchRequest) -> Result<Vec<LogId>, Rejection> {
     let topics = &request.forgotten_topics_data;
     check_partition_count(topics.iter().map(|topic| topic.partitions.len()).sum())?;
     let keys = topics.iter().flat_map(|it| {
@@ -108,7 +108,7 @@ pub(crate) fn forgotten(request: &ShareFetchRequest) -> Result<Vec<LogId>, Refus
 pub(super) fn partitions(
     topics: Vec<ShareTopic>,
     is_renew_ack: bool,
-) -> Result<NamedPartitions, Refusal> {
+) -> Result<NamedPartitions, Rejection> {
     check_partition_count(topics.iter().map(|topic| topic.partitions.len()).sum())?;
     let mut merged = BTreeMap::<_, Vec<_>>::new();
     for ShareTopic {
@@ -148,7 +148,7 @@ pub(super) fn has_acknowledgements(named: &NamedPartitions) -> bool {
         .all(|ranges| ranges.as_ref().is_ok_and(Vec::is_empty))
 }
 
-pub(super) fn check_partition_count(count: usize) -> Result<(), Refusal> {
+pub(super) fn check_partition_count(count: usize) -> Result<(), Rejection> {
     match count <= MAX_PARTITIONS {
         true => Ok(()),
         false => Err(invalid(format!(
@@ -161,7 +161,7 @@ pub(super) fn check_partition_count(count: usize) -> Result<(), Refusal> {
 fn acknowledgements(
     batches: &[AcknowledgementBatch],
     is_renew_ack: bool,
-) -> Result<Vec<Acknowledgement>, Refusal> {
+) -> Result<Vec<Acknowledgement>, Rejection> {
     let (mut ranges, mut end) = (Vec::new(), 0);
     for batch in batches {
         let (mut start, last) = match (

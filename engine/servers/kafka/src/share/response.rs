@@ -10,7 +10,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_operations::operations::names::TopicRef;
 use millrace_operations::operations::queues::PartitionRecords;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::request::PartitionKey;
 use crate::fetch::signed;
@@ -26,10 +26,10 @@ impl Results {
         self.0.entry(key).or_default()
     }
 
-    pub(super) fn fail_acknowledgement(&mut self, key: PartitionKey, refusal: Refusal) {
+    pub(super) fn fail_acknowledgement(&mut self, key: PartitionKey, rejection: Rejection) {
         let entry = self.entry(key);
-        entry.acknowledge_error_code = refusal.code as i16;
-        entry.acknowledge_error_message = Some(refusal.message);
+        entry.acknowledge_error_code = rejection.code as i16;
+        entry.acknowledge_error_message = Some(rejection.message);
     }
 
     pub(super) fn add_records(&mut self, fetched: PartitionRecords) {
@@ -48,7 +48,7 @@ impl Results {
 }
 
 pub(super) fn fetch(
-    results: Result<Results, Refusal>,
+    results: Result<Results, Rejection>,
     lock_ms: u32,
     mut leaders: Leaders<'_>,
 ) -> ShareFetchResponse {
@@ -56,15 +56,16 @@ pub(super) fn fetch(
         acquisition_lock_timeout_ms: lock_ms.try_into().unwrap_or(i32::MAX),
         ..Default::default()
     };
-    let results = results.unwrap_or_else(|refusal| {
-        response.error_code = refusal.code as i16;
-        response.error_message = Some(refusal.message);
+    let results = results.unwrap_or_else(|rejection| {
+        response.error_code = rejection.code as i16;
+        response.error_message = Some(rejection.message);
         Results::default()
     });
     for (PartitionKey { topic, index }, mut partition) in results.0 {
         partition.partition_index = index;
-        let mut hint =
-            |code| leaders.instead(ErrorCode::from_i16(code), TopicRef::Id(topic), index);
+        let mut hint = |code| {
+            leaders.current_leader_hint(ErrorCode::from_i16(code), TopicRef::Id(topic), index)
+        };
         if let Some(leader) =
             hint(partition.error_code).or_else(|| hint(partition.acknowledge_error_code))
         {

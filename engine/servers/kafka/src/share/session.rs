@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millrace_model::{ErrorCode, LogId};
 use millrace_operations::operations::queues::ShareSession;
 use millrace_operations::operations::share_sessions::ShareSessionPermit;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use crate::KafkaShard;
@@ -69,13 +69,17 @@ pub(super) struct FetchTurn<'a>(&'a Session);
 
 impl ConnectionSessions {
     /// Opens a session without partitions, which replaces the member's previous one.
-    pub(super) fn open(&self, shard: &Rc<Shard>, key: SessionKey) -> Result<Arc<Session>, Refusal> {
+    pub(super) fn open(
+        &self,
+        shard: &Rc<Shard>,
+        key: SessionKey,
+    ) -> Result<Arc<Session>, Rejection> {
         let (mut own, mut all) = (lock(&self.0), registry(shard));
         own.retain(|session| *lock(&session.state) != State::Closed);
         let reused = own.iter().find(|session| session.key == key).cloned();
         if own.len() >= MAX_PER_CONNECTION && reused.is_none() {
             let message = format!("a connection may have {MAX_PER_CONNECTION} share sessions");
-            return Err(Refusal::new(ErrorCode::ShareSessionLimitReached, message));
+            return Err(Rejection::new(ErrorCode::ShareSessionLimitReached, message));
         }
         let (previous, permit) = match all.remove(&key) {
             Some((previous, permit)) => (Some(previous), permit),
@@ -112,15 +116,15 @@ impl ConnectionSessions {
         shard: &Shard,
         key: &SessionKey,
         epoch: i32,
-    ) -> Result<Arc<Session>, Refusal> {
+    ) -> Result<Arc<Session>, Rejection> {
         let not_found = || {
-            Refusal::new(
+            Rejection::new(
                 ErrorCode::ShareSessionNotFound,
                 "the member has no share session on this broker",
             )
         };
         let invalid =
-            |message: String| Err(Refusal::new(ErrorCode::InvalidShareSessionEpoch, message));
+            |message: String| Err(Rejection::new(ErrorCode::InvalidShareSessionEpoch, message));
         if epoch == INITIAL_EPOCH {
             return invalid("only ShareFetch can open a share session".to_owned());
         }

@@ -88,7 +88,7 @@ impl Telemetry {
         pushed.is_some_and(|pushed| elapsed(pushed.at) < pushed.interval / 2)
     }
 
-    fn note_subscription_request(&self, id: ClientInstanceId) {
+    fn record_subscription_request(&self, id: ClientInstanceId) {
         if let Some(pushed) = self.0.borrow_mut().get_mut(&id) {
             pushed.has_requested = true;
         }
@@ -136,11 +136,11 @@ pub(super) async fn subscriptions(
             }
         },
     };
-    let wanted = wanted(shard, context, id);
+    let requested = requested(shard, context, id);
     shard
         .service::<KafkaShard>()
         .telemetry()
-        .note_subscription_request(id);
+        .record_subscription_request(id);
     let accepted = [
         Compression::Zstd,
         Compression::Lz4,
@@ -149,11 +149,11 @@ pub(super) async fn subscriptions(
     ];
     GetTelemetrySubscriptionsResponse {
         client_instance_id: id,
-        subscription_id: wanted.id(),
+        subscription_id: requested.id(),
         accepted_compression_types: accepted.map(|it| it as i8).to_vec(),
-        push_interval_ms: wanted.interval_ms,
+        push_interval_ms: requested.interval_ms,
         telemetry_max_bytes: i32::try_from(MAX_MESSAGE).unwrap_or(i32::MAX),
-        requested_metrics: wanted.metrics,
+        requested_metrics: requested.metrics,
         ..Default::default()
     }
 }
@@ -186,12 +186,12 @@ async fn take(
     if id == ClientInstanceId::default() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let wanted = wanted(shard, context, id);
+    let requested = requested(shard, context, id);
     let telemetry = shard.service::<KafkaShard>().telemetry();
     if !request.terminating && telemetry.is_too_early(id) {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
-    if request.subscription_id != wanted.id() {
+    if request.subscription_id != requested.id() {
         return Err(ErrorCode::UnknownSubscriptionId);
     }
     let compression = usize::try_from(request.compression_type).ok();
@@ -215,7 +215,7 @@ async fn take(
         metrics,
         ..ClientEntry::default()
     };
-    let interval = u64::try_from(wanted.interval_ms).unwrap_or(0);
+    let interval = u64::try_from(requested.interval_ms).unwrap_or(0);
     telemetry.keep(id, client, Duration::from_millis(interval));
     Ok(())
 }
@@ -234,7 +234,7 @@ fn unpacked(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetri
     read_metrics(message).map_err(|_| ErrorCode::InvalidRecord)
 }
 
-fn wanted(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> RequestedMetrics {
+fn requested(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> RequestedMetrics {
     let software = context.software.as_deref();
     let client = Subject {
         id,
@@ -263,7 +263,7 @@ mod tests {
         }
         assert_eq!(telemetry.clients().len(), 2);
         assert!(telemetry.is_too_early(ClientInstanceId([3; 16])));
-        telemetry.note_subscription_request(ClientInstanceId([3; 16]));
+        telemetry.record_subscription_request(ClientInstanceId([3; 16]));
         assert!(!telemetry.is_too_early(ClientInstanceId([3; 16])));
         assert!(!telemetry.is_too_early(ClientInstanceId([0; 16])));
     }

@@ -50,9 +50,10 @@ impl RequestedMetrics {
                 let entry = subscription.iter().find(|entry| entry.name == name);
                 entry.map(|entry| entry.value.as_str())
             };
-            let wanted = list(value("metrics").unwrap_or_default());
-            let mut wanted = wanted.peekable();
-            if wanted.peek().is_none() || !client.is_meant(value("match").unwrap_or_default()) {
+            let requested = list(value("metrics").unwrap_or_default());
+            let mut requested = requested.peekable();
+            if requested.peek().is_none() || !client.is_selected(value("match").unwrap_or_default())
+            {
                 continue;
             }
             let interval = value("interval.ms").and_then(|text| text.parse().ok());
@@ -61,7 +62,7 @@ impl RequestedMetrics {
                 true => interval,
                 false => interval.min(interval_ms),
             };
-            metrics.extend(wanted.map(str::to_owned));
+            metrics.extend(requested.map(str::to_owned));
         }
         metrics.sort();
         metrics.dedup();
@@ -88,7 +89,7 @@ impl RequestedMetrics {
 impl Subject<'_> {
     /// Returns whether a `match` setting selects this client. It is a list of `name=regex` pairs,
     /// all of which must match.
-    fn is_meant(&self, patterns: &str) -> bool {
+    fn is_selected(&self, patterns: &str) -> bool {
         list(patterns).all(|pattern| {
             let Some((name, expression)) = pattern.split_once('=') else {
                 return false;
@@ -152,7 +153,7 @@ mod tests {
             software: Some(("apache-kafka-java", "4.3.1")),
             peer: "[::ffff:10.0.0.7]:4711".parse().expect("an address"),
         };
-        let wanted =
+        let requested =
             |all: &[Vec<Override>]| RequestedMetrics::sum(all.iter().map(Vec::as_slice), &client);
         let java = subscription(&[
             ("metrics", "b, a"),
@@ -166,23 +167,23 @@ mod tests {
         let of_others = subscription(&[("metrics", "*"), ("match", "client_id=billing")]);
         let broken = subscription(&[("metrics", "*"), ("match", "client_id=(")]);
         let all = [java, slower.clone(), of_others, broken];
-        let merged = wanted(&all);
+        let merged = requested(&all);
         assert_eq!(
             (merged.metrics.join(","), merged.interval_ms),
             ("a,b,c".to_owned(), 1000)
         );
-        assert_eq!(wanted(&[slower]).interval_ms, 600_000);
-        let nothing = wanted(&all[2..]);
+        assert_eq!(requested(&[slower]).interval_ms, 600_000);
+        let nothing = requested(&all[2..]);
         assert_eq!((nothing.metrics.len(), nothing.interval_ms), (0, 300_000));
         assert_ne!(merged.id(), nothing.id());
         let exactly =
             "client_instance_id=1f1f1f1f-1f1f-1f1f-1f1f-1f1f1f1f1f1f,client_source_port=4711";
         let everything = subscription(&[("metrics", "x,*"), ("match", exactly)]);
-        assert_eq!(wanted(&[everything]).metrics, ["*"]);
+        assert_eq!(requested(&[everything]).metrics, ["*"]);
         for (id, matches) in [("Hx8fHx8fHx8fHx8fHx8fHw", 1), ("Hx8fHx8fHx8fHx8fHx8fHA", 0)] {
             let pattern = format!("client_instance_id={id}");
             let one = subscription(&[("metrics", "x"), ("match", &pattern)]);
-            assert_eq!(wanted(&[one]).metrics.len(), matches, "{id}");
+            assert_eq!(requested(&[one]).metrics.len(), matches, "{id}");
         }
     }
 }

@@ -10,7 +10,7 @@ use futures_lite::future::or;
 use millrace_model::ErrorCode;
 use millrace_operations::operations::fetch::Cursor;
 use millrace_operations::operations::readers::ConsumeOptions;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::pages::Frames;
 use millrace_shard::pages::home_bytes::share;
@@ -64,7 +64,7 @@ impl ConsumeLink {
         shard: &Rc<Shard>,
         open: ConsumeOpen,
         reads: ConsumeOptions,
-    ) -> Result<(Self, ConsumeOpened), Refusal> {
+    ) -> Result<(Self, ConsumeOpened), Rejection> {
         let (opened, evicted) = (Port::new(shard), Port::new(shard));
         let (reply, evict) = (opened.address(), evicted.address());
         let owner = Duplex::connect(shard, shard.owner(open.log), move |shard, client| {
@@ -105,7 +105,7 @@ impl LinkSink {
         mut self,
         open: ConsumeOpen,
         reads: ConsumeOptions,
-        reply: Address<Result<ConsumeOpened, Refusal>>,
+        reply: Address<Result<ConsumeOpened, Rejection>>,
     ) {
         let shard = Rc::clone(&self.shard);
         let opened = async {
@@ -115,7 +115,7 @@ impl LinkSink {
         };
         let (partition, opened) = match opened.await {
             Ok(opened) => opened,
-            Err(refusal) => return reply.send(shard.exchange(), Err(refusal)),
+            Err(rejection) => return reply.send(shard.exchange(), Err(rejection)),
         };
         reply.send(shard.exchange(), Ok(opened));
 

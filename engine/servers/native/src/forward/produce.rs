@@ -13,17 +13,17 @@ use futures_lite::future::{or, zip};
 use millrace_model::{ErrorCode, LogId};
 use millrace_net::TimeSlice;
 use millrace_operations::coordinator::transactions::InTransaction;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
 use millrace_shard::lane::{Lane, LaneSlot, Outcome};
-use millrace_shard::notice::{Notice, Signal};
+use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::{Partition, ProducedBatch, ValidationSampler, checked};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};
 use millrace_shard::trace::Reception;
 
-use crate::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, refuse_frame, sent};
+use crate::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, reject_frame, sent};
 
 /// A stream pauses while this many of its bytes wait for the owner, so that a slow partition does
 /// not take the memory of the receiving shard.
@@ -39,7 +39,7 @@ struct LinkState {
     frames: RefCell<VecDeque<(Rc<Lane>, LaneSlot, Permit)>>,
     /// Bytes that the owner has not reported as taken.
     in_transit: Cell<usize>,
-    window_opened: Notice,
+    window_opened: Notify,
     owner_ended: Signal<ErrorCode>,
 }
 
@@ -70,13 +70,13 @@ impl ProduceLink {
         log: LogId,
         acks: Acks,
         transaction: Option<InTransaction>,
-    ) -> Result<Self, Refusal> {
-        let opened = Port::<Result<(), Refusal>>::new(shard);
+    ) -> Result<Self, Rejection> {
+        let opened = Port::<Result<(), Rejection>>::new(shard);
         let reply = opened.address();
         let serve = async move |shard: Rc<Shard>, link: OwnerEnd| {
             let partition = match own_partition(&shard, log).await {
                 Ok(partition) => partition,
-                Err(refusal) => return reply.send(shard.exchange(), Err(refusal)),
+                Err(rejection) => return reply.send(shard.exchange(), Err(rejection)),
             };
             reply.send(shard.exchange(), Ok(()));
             own_produce(&shard, &partition, acks, transaction.as_ref(), &link).await;
@@ -87,7 +87,7 @@ impl ProduceLink {
             owner,
             frames: RefCell::default(),
             in_transit: Cell::default(),
-            window_opened: Notice::default(),
+            window_opened: Notify::default(),
             owner_ended: Signal::default(),
         });
         shard.spawn(Rc::clone(&state).receive_reports());
@@ -97,11 +97,11 @@ impl ProduceLink {
     /// Sends a frame to the owner, and waits until another may follow. Its outcome will settle a
     /// place in `lane`.
     pub(crate) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) {
-        let (state, place) = (&self.0, lane.reserve());
+        let (state, slot) = (&self.0, lane.reserve());
         if let Some(code) = state.owner_ended.raised() {
-            return lane.settle(place, Outcome::refused(code, Default::default()));
+            return lane.settle(slot, Outcome::rejected(code, Default::default()));
         }
-        let waiting = (Rc::clone(lane), place, frame.memory);
+        let waiting = (Rc::clone(lane), slot, frame.memory);
         state.frames.borrow_mut().push_back(waiting);
         let forwarded = ForwardedFrame {
             chunks: frame.chunks,
@@ -141,8 +141,8 @@ impl LinkState {
         let code = ErrorCode::UnknownTopicOrPartition;
         self.owner_ended.raise(code);
         self.open_window(self.in_transit.get());
-        for (lane, place, _memory) in self.frames.take() {
-            lane.settle(place, Outcome::refused(code, Default::default()));
+        for (lane, slot, _memory) in self.frames.take() {
+            lane.settle(slot, Outcome::rejected(code, Default::default()));
         }
     }
 
@@ -153,8 +153,8 @@ impl LinkState {
 
     fn settle_next(&self, outcome: Outcome) {
         let first = self.frames.borrow_mut().pop_front();
-        let (lane, place, _memory) = first.expect("the owner answers each frame once");
-        lane.settle(place, outcome);
+        let (lane, slot, _memory) = first.expect("the owner answers each frame once");
+        lane.settle(slot, outcome);
     }
 }
 
@@ -164,7 +164,7 @@ impl ForwardedFrame {
     }
 }
 
-async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Refusal> {
+async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Rejection> {
     shard.topic_settings(log)?;
     let partition = shard.partition(log).await?;
     partition.check_leads()?;
@@ -208,7 +208,7 @@ async fn append_all(
         if taken >= WINDOW / 2 {
             link.send(Report::Taken(std::mem::take(&mut taken)));
         }
-        time_slice.go_on().await;
+        time_slice.proceed().await;
         let mut chunks = frame.chunks;
         lane.room().await;
         partition.room(len).await;
@@ -216,11 +216,11 @@ async fn append_all(
         let (growth, keys) = checked(checking.await);
         let admitted = admitted(shard, partition, &chunks, transaction).await;
         // Reserved after the last wait, so that the end of the partition leaves no place unsettled.
-        let place = lane.reserve();
+        let slot = lane.reserve();
         let leave = match admitted {
             Ok(leave) => leave,
             Err(code) => {
-                refuse_frame(partition, code, lane, place);
+                reject_frame(partition, code, lane, slot);
                 continue;
             }
         };
@@ -234,7 +234,7 @@ async fn append_all(
             received_at: frame.received_at,
             turn: millrace_runtime::now(),
             completion: Rc::clone(lane) as _,
-            place,
+            slot,
             acks,
         };
         append(partition, produced, lane);

@@ -25,7 +25,7 @@ use millrace_storage::disk::ShardDisk;
 
 use crate::budget::MemoryBudget;
 use crate::clock;
-use crate::notice::{Notice, Notified};
+use crate::notice::{Notified, Notify};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
@@ -33,11 +33,11 @@ use policy::{CROWD, Decisions, FASTER_FROM, Policy, SMALL_WRITE, Slot};
 use writers::DirectWriters;
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
-const MOST_JOINING: usize = 64;
+const MAX_JOINING: usize = 64;
 
 /// Maximum number of logs that write directly while the device is out of IOPS. This keeps the
 /// device busy without queueing the journal's own writes behind a thousand others.
-const MOST_WRITING: usize = 32;
+const MAX_WRITING: usize = 32;
 
 /// A shard that performs no writes itself checks whether a report is due after this many runs.
 const REPORT_RUNS: u32 = 16;
@@ -74,12 +74,12 @@ pub struct Journaling {
     unreported: RefCell<Slot>,
     writers: Arc<DirectWriters>,
     file: Cell<File>,
-    wanted: Notice,
+    wanted: Notify,
     /// The time until which new logs wait for the file. They do so at most once.
     file_deadline: Cell<Option<Instant>>,
-    file_wait_ended: Notice,
+    file_wait_ended: Notify,
     has_writer: Cell<bool>,
-    joined: Notice,
+    joined: Notify,
     /// Start time of a journal write whose duration the policy has yet to learn.
     unreported_write: Cell<Option<Instant>>,
     /// Permits for direct writes, one byte each.
@@ -94,7 +94,7 @@ pub struct Journaling {
     is_full: Cell<bool>,
     /// Partitions with journaled batches that are not in their logs yet, oldest first.
     held: RefCell<VecDeque<(Weak<Partition>, Instant)>>,
-    holds: Notice,
+    holds: Notify,
 }
 
 impl Journaling {
@@ -112,19 +112,19 @@ impl Journaling {
             unreported: RefCell::default(),
             writers,
             file: Cell::new(file),
-            wanted: Notice::default(),
+            wanted: Notify::default(),
             file_deadline: Cell::new(None),
-            file_wait_ended: Notice::default(),
+            file_wait_ended: Notify::default(),
             has_writer: Cell::new(false),
-            joined: Notice::default(),
+            joined: Notify::default(),
             unreported_write: Cell::new(None),
-            turns: MemoryBudget::new(MOST_WRITING, usize::MAX),
-            joins: MemoryBudget::new(MOST_JOINING, usize::MAX),
+            turns: MemoryBudget::new(MAX_WRITING, usize::MAX),
+            joins: MemoryBudget::new(MAX_JOINING, usize::MAX),
             queued_joins: Cell::new(0),
             reported_bytes: Cell::new(0),
             is_full: Cell::new(false),
             held: RefCell::default(),
-            holds: Notice::default(),
+            holds: Notify::default(),
         }
     }
 
@@ -158,7 +158,7 @@ impl Journaling {
     }
 
     /// Records that a new log with `len` bytes got the permit that it requested at `since`.
-    fn note_new_log(&self, since: Instant, len: usize) {
+    fn record_new_log(&self, since: Instant, len: usize) {
         let now = millrace_runtime::now();
         if now - since >= BACKLOG_WAIT && self.turns.waiters() >= BACKLOG_LOGS && len < SMALL_WRITE
         {
@@ -200,7 +200,7 @@ impl Journaling {
     pub(crate) fn next_held(&self) -> Option<Rc<Partition>> {
         loop {
             let (next, _) = self.held.borrow_mut().pop_front()?;
-            if let Some(partition) = next.upgrade().filter(|next| next.leaves_line()) {
+            if let Some(partition) = next.upgrade().filter(|next| next.mark_dequeued()) {
                 return Some(partition);
             }
         }
@@ -248,7 +248,7 @@ impl Journaling {
                 let pace = async |last_len| journaling.pace(last_len).await;
                 let now = clock::timestamp();
                 journaling.storage.write_journal_paced(now, pace).await;
-                journaling.note_write_ended();
+                journaling.record_write_ended();
                 journaling.joined.notified().await;
             }
         };
@@ -260,7 +260,7 @@ impl Journaling {
         if self.group.mode != JournalUse::Auto {
             return;
         }
-        self.note_write_ended();
+        self.record_write_ended();
         let start = self
             .group
             .policy()
@@ -273,7 +273,7 @@ impl Journaling {
         self.unreported_write.set(Some(now));
     }
 
-    fn note_write_ended(&self) {
+    fn record_write_ended(&self) {
         if let Some(start) = self.unreported_write.take() {
             let now = millrace_runtime::now();
             let total = self.storage.journal_written_bytes();
@@ -283,7 +283,7 @@ impl Journaling {
     }
 
     /// Records that the journal has made a log's data durable.
-    fn note_journaled(&self) {
+    fn record_journaled(&self) {
         if self.group.mode == JournalUse::Auto {
             let runs = self.unreported.borrow_mut().journaled();
             if runs.is_multiple_of(REPORT_RUNS) {

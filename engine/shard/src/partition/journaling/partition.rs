@@ -48,7 +48,7 @@ enum JournalMembership {
     /// The log's batches can be journaled.
     Inside,
     /// The log failed to join the journal.
-    Refused,
+    Rejected,
 }
 
 /// Permission for a log to write directly.
@@ -96,9 +96,9 @@ impl Partition {
                 self.become_member();
                 false
             }
-            JournalMembership::Inside | JournalMembership::Joining | JournalMembership::Refused => {
-                false
-            }
+            JournalMembership::Inside
+            | JournalMembership::Joining
+            | JournalMembership::Rejected => false,
         }
     }
 
@@ -128,7 +128,7 @@ impl Partition {
             let since = creates_file.then(millrace_runtime::now);
             let permit = journaling.turns.acquire(1).await.ok();
             if let Some(since) = since {
-                journaling.note_new_log(since, self.log.volatile_bytes());
+                journaling.record_new_log(since, self.log.volatile_bytes());
             }
             Some(WritePermit {
                 permit,
@@ -196,7 +196,7 @@ impl Partition {
                 Ok(()) => JournalMembership::Inside,
                 Err(error) => {
                     millrace_log::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
-                    JournalMembership::Refused
+                    JournalMembership::Rejected
                 }
             };
             drop(turn);
@@ -217,8 +217,8 @@ impl Partition {
         };
         let end = self.log.durable_end();
         if self.member.durable.replace(end) < end {
-            self.directory().journaling.note_journaled();
-            self.note_held();
+            self.directory().journaling.record_journaled();
+            self.record_held();
         }
         self.settle();
         if !self.log.awaits_journal() {
@@ -230,7 +230,7 @@ impl Partition {
 
     /// Queues the log for destaging if it has journaled batches. A latched log is queued once it
     /// accepts writes again.
-    pub(crate) fn note_held(&self) {
+    pub(crate) fn record_held(&self) {
         if self.is_held() && !self.log.is_latched() && !self.member.is_in_line.replace(true) {
             self.member.queued_end.set(self.log.durable_end());
             self.directory().journaling.hold(&self.me);
@@ -238,7 +238,7 @@ impl Partition {
     }
 
     /// Marks the log as dequeued. Returns whether it still has batches to destage.
-    pub(super) fn leaves_line(&self) -> bool {
+    pub(super) fn mark_dequeued(&self) -> bool {
         self.member.is_in_line.set(false);
         self.is_held()
     }
@@ -257,6 +257,6 @@ impl Partition {
     pub(crate) async fn destage(&self) {
         self.write_to_log(None, self.log.write_accepted()).await;
         self.write();
-        self.note_held();
+        self.record_held();
     }
 }

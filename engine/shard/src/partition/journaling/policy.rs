@@ -21,7 +21,7 @@ pub(super) const SLOT: Duration = Duration::from_millis(100);
 /// Number of consecutive slots that must agree.
 const SLOTS: usize = 10;
 
-const SLOTS_IN_A_SECOND: f64 = 10.0;
+const SLOTS_PER_SECOND: f64 = 10.0;
 
 /// Average number of concurrently writing logs that indicates a device out of IOPS.
 pub(super) const CROWD: u32 = 16;
@@ -69,12 +69,12 @@ const USUAL_OPERATIONS: f64 = 3_000.0;
 
 /// Bounds of the size below which a log's new data is journaled. The actual threshold depends on
 /// the device.
-const LEAST_LARGE: f64 = 4096.0;
-const MOST_LARGE: f64 = 65536.0;
+const MIN_LARGE: f64 = 4096.0;
+const MAX_LARGE: f64 = 65536.0;
 
 /// A log with this many pending bytes writes them directly, together with its new data. They fit
 /// in one append buffer, so the producer waits for one write.
-const ENOUGH: usize = 112 << 10;
+const DIRECT_WRITE_BYTES: usize = 112 << 10;
 
 /// Fraction of the device's IOPS used for destaging.
 const DESTAGING_PART: f64 = 0.1;
@@ -85,8 +85,8 @@ const DESTAGING_PART: f64 = 0.1;
 const JOURNAL_PART: f64 = 1.0 / 3.0;
 
 /// Bounds, in seconds, of one destaging round over all logs.
-const SHORTEST_ROUND: f64 = 1.0;
-const LONGEST_ROUND: f64 = 30.0;
+const MIN_ROUND: f64 = 1.0;
+const MAX_ROUND: f64 = 30.0;
 
 /// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
 pub(super) const FASTER_FROM: f64 = 0.5;
@@ -171,7 +171,7 @@ impl Decisions {
     /// Returns whether to journal `new` bytes of a log that has `pending` bytes in total to write
     /// to its own files.
     pub(super) fn takes(self, new: usize, pending: usize) -> bool {
-        self.wants_journal && (new as f64) < self.large && pending < ENOUGH
+        self.wants_journal && (new as f64) < self.large && pending < DIRECT_WRITE_BYTES
     }
 }
 
@@ -238,15 +238,15 @@ impl Policy {
     }
 
     /// Records a completed journal write, its duration and its length.
-    pub(super) fn journal_wrote(&mut self, now: Instant, took: Duration, bytes: u64) {
+    pub(super) fn journal_wrote(&mut self, now: Instant, elapsed: Duration, bytes: u64) {
         if self.mode != JournalUse::Auto {
             return;
         }
         self.pass_to(now);
-        self.last_write = now - took;
+        self.last_write = now - elapsed;
         self.slot.journal_writes += 1;
         self.slot.journal_bytes += bytes;
-        self.slot.has_stalled |= took >= STALLED_WRITE;
+        self.slot.has_stalled |= elapsed >= STALLED_WRITE;
     }
 
     /// Returns whether the device has run out of IOPS.
@@ -267,7 +267,7 @@ impl Policy {
         let large = DEVICE_BYTES / (2.0 * self.operations());
         let large = match self.mode == JournalUse::Auto && !self.is_short() {
             true => SMALL_WRITE as f64,
-            false => large.clamp(LEAST_LARGE, MOST_LARGE),
+            false => large.clamp(MIN_LARGE, MAX_LARGE),
         };
         Decisions {
             wants_journal: self.wants_journal(),
@@ -282,7 +282,7 @@ impl Policy {
     pub(super) fn pause(&self, members: u8, logs: usize, filled: f64) -> Duration {
         let logs = logs.max(1) as f64;
         let round = f64::from(members) * logs / (DESTAGING_PART * self.operations());
-        let round = round.clamp(SHORTEST_ROUND, LONGEST_ROUND);
+        let round = round.clamp(MIN_ROUND, MAX_ROUND);
         let left = (FASTEST_FROM - filled) / (FASTEST_FROM - FASTER_FROM);
         Duration::from_secs_f64(round / logs * left.clamp(0.0, 1.0))
     }
@@ -295,7 +295,7 @@ impl Policy {
     /// Returns the minimum time between the starts of two journal writes, the first of `last_len`
     /// bytes. It is zero after a large write, because as much data may be waiting again.
     fn gap(&self, journals: u8, last_len: usize) -> Duration {
-        if last_len >= ENOUGH {
+        if last_len >= DIRECT_WRITE_BYTES {
             return Duration::ZERO;
         }
         let Some(shortage) = self.shortage else {
@@ -352,7 +352,7 @@ impl Policy {
             return self.past.clear();
         }
         let writes = self.sum(|slot| u64::from(slot.writes + slot.journal_writes));
-        let seconds = self.past.len() as f64 / SLOTS_IN_A_SECOND;
+        let seconds = self.past.len() as f64 / SLOTS_PER_SECOND;
         let activation = Activation {
             operations: writes as f64 / seconds,
             quiet: 0,
@@ -426,8 +426,8 @@ mod tests {
             Self { policy, now }
         }
 
-        fn journal_write(&mut self, took: Duration) {
-            self.policy.journal_wrote(self.now, took, 4096);
+        fn journal_write(&mut self, elapsed: Duration) {
+            self.policy.journal_wrote(self.now, elapsed, 4096);
             self.policy.slot.runs += 1;
         }
 
@@ -537,7 +537,7 @@ mod tests {
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         let gap = world.policy.gap(2, 4096).as_secs_f64();
         assert!((0.0019..=0.0021).contains(&gap), "a third of 3,000: {gap}");
-        assert_eq!(world.policy.gap(2, ENOUGH), Duration::ZERO);
+        assert_eq!(world.policy.gap(2, DIRECT_WRITE_BYTES), Duration::ZERO);
     }
 
     #[test]

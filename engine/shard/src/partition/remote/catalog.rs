@@ -36,7 +36,7 @@ pub(super) struct Item<T> {
 }
 
 /// The result of a lookup.
-pub(super) struct Located {
+pub(super) struct LookupResult {
     pub(super) entry: Entry,
     /// The largest timestamp of the preceding entry.
     pub(super) previous_time: Timestamp,
@@ -124,11 +124,11 @@ impl RemoteLog {
         &self,
         head: &Head,
         mut seek: Seek,
-    ) -> Result<Option<Located>, TierError> {
+    ) -> Result<Option<LookupResult>, TierError> {
         let among = |seek: Seek, entries: &[Entry], before| {
             let entry = *seek.among(entries)?;
             let previous = entries[..entries.partition_point(|it| it.end < entry.end)].last();
-            Some(Located {
+            Some(LookupResult {
                 entry,
                 previous_time: previous.map_or(before, |it| it.max_timestamp),
             })

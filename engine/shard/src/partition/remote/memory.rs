@@ -19,7 +19,7 @@ use millrace_storage::disk::ShardDisk;
 
 use super::{CachedRange, Demand, RemoteLog};
 use crate::budget::MemoryBudget;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::PartitionLog;
 use crate::tasks;
 
@@ -58,7 +58,7 @@ pub(super) struct Memory {
     logs: RefCell<Vec<Rc<RemoteLog>>>,
     passed: RefCell<VecDeque<(Weak<RemoteLog>, Weak<CachedRange>)>>,
     waiters: RefCell<VecDeque<Rc<Waiter>>>,
-    has_waiters: Notice,
+    has_waiters: Notify,
     /// Whether read-ahead has lacked memory since the last sweep.
     is_short: Cell<bool>,
 }
@@ -67,7 +67,7 @@ struct Waiter {
     demand: Rc<Demand>,
     bytes: usize,
     charge: Cell<Option<Charge>>,
-    decided: Notice,
+    decided: Notify,
 }
 
 /// The memory of a range.
@@ -104,7 +104,7 @@ impl Default for Memory {
             logs: RefCell::default(),
             passed: RefCell::default(),
             waiters: RefCell::default(),
-            has_waiters: Notice::default(),
+            has_waiters: Notify::default(),
             is_short: Cell::new(false),
         }
     }
@@ -146,7 +146,7 @@ impl Memory {
             demand: Rc::clone(demand),
             bytes,
             charge: Cell::new(None),
-            decided: Notice::default(),
+            decided: Notify::default(),
         });
         let decided = waiter.decided.notified();
         self.waiters.borrow_mut().push_back(Rc::clone(&waiter));

@@ -6,7 +6,7 @@
 //! | `search` | lookups by timestamp |
 //! | `source` | polls the head of a read-only partition |
 //! | `demand` | loads that a reader waits for, and their retries |
-//! | `ahead` | read-ahead |
+//! | `read_ahead` | read-ahead |
 //! | `range` | downloads and validates consecutive blocks of an object |
 //! | `catalog` | caches heads, pages and indexes |
 //! | `memory` | admits loads and evicts ranges |
@@ -15,11 +15,11 @@
 //! they wait for the store.
 //! **Invariant:** a store's error is never reported as an offset out of range or as local damage.
 
-mod ahead;
 mod catalog;
 mod demand;
 mod memory;
 mod range;
+mod read_ahead;
 mod reader;
 mod search;
 mod source;
@@ -35,12 +35,12 @@ use millrace_model::{LogId, Offset, Timestamp};
 use millrace_tier::{Bucket, BucketError, TierError};
 
 use super::Partition;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use catalog::Catalog;
 use demand::Demand;
 use memory::Memory;
 use range::CachedRange;
-pub use reader::{Access, LogRead, Residence};
+pub use reader::{Access, LogRead, RecordLocation};
 pub use search::time_of;
 pub(super) use source::Source;
 
@@ -154,7 +154,7 @@ pub(super) struct RemoteLog {
     lag_times: RefCell<BTreeMap<Offset, Option<Timestamp>>>,
     /// The time of the last use, while [`Memory`] lists this log.
     used: Cell<Option<Instant>>,
-    changed: Notice,
+    changed: Notify,
 }
 
 impl Partition {
@@ -170,7 +170,7 @@ impl Partition {
                 demands: RefCell::default(),
                 lag_times: RefCell::default(),
                 used: Cell::new(None),
-                changed: Notice::default(),
+                changed: Notify::default(),
             })
         });
         if remote.used.replace(Some(millrace_runtime::now())).is_none() {

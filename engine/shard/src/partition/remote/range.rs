@@ -194,7 +194,7 @@ impl RemoteLog {
         let (mut blocks, mut next, mut time_slice) =
             (Vec::<Run>::new(), plan.from, TimeSlice::default());
         while next < plan.span.offsets.end {
-            time_slice.go_on().await;
+            time_slice.proceed().await;
             let block = index
                 .span(Seek::Offset(next), 0)
                 .expect("an index covers the offsets of its entry");

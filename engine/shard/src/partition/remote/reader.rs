@@ -24,7 +24,7 @@ pub enum Access {
 
 /// The place of the records at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Residence {
+pub enum RecordLocation {
     /// A read does not have to wait for the store.
     Available,
     /// Watchers are notified when the load ends.
@@ -75,7 +75,7 @@ impl Partition {
     ///
     /// # Errors
     /// The store cannot be read at this offset.
-    pub fn prepare_read(&self, from: Offset) -> Result<Residence, ReadError> {
+    pub fn prepare_read(&self, from: Offset) -> Result<RecordLocation, ReadError> {
         if let Some(remote) = self.remote.get() {
             remote.pass_ranges_before(from);
         }
@@ -85,8 +85,8 @@ impl Partition {
                 .find(from, MIN_RANGE, Access::Sequential)?
                 .is_none()
         {
-            true => Ok(Residence::Loading),
-            false => Ok(Residence::Available),
+            true => Ok(RecordLocation::Loading),
+            false => Ok(RecordLocation::Available),
         }
     }
 
@@ -175,7 +175,7 @@ impl Partition {
             if next == cached_range.offsets().end && next < end && room > 0 {
                 cached = remote.current(next);
             }
-            remote.note_read(cached_range, next, access);
+            remote.record_read(cached_range, next, access);
         }
         if runs.is_empty() {
             return Err(ReadError::Remote(format!(
@@ -261,7 +261,7 @@ impl RemoteLog {
         Ok(Some(range))
     }
 
-    fn note_read(self: &Rc<Self>, range: Rc<CachedRange>, to: Offset, access: Access) {
+    fn record_read(self: &Rc<Self>, range: Rc<CachedRange>, to: Offset, access: Access) {
         match access {
             Access::Random if range.has_consumer.get() => {}
             Access::Random => self.shard.memory.pass(self, range),

@@ -17,7 +17,7 @@ use crate::metrics::{Counter, ShardMetrics};
 
 /// Bytes sent without throttling, so that a briefly absent follower catches up before any
 /// measurement.
-const AT_ONCE: u64 = 32 << 20;
+const BURST_BYTES: u64 = 32 << 20;
 
 /// Idle time after which all followers count as caught up and the state is reset.
 const OVER: Duration = Duration::from_secs(1);
@@ -34,14 +34,14 @@ const SENDING: Duration = Duration::from_secs(10);
 
 /// Interval between rate adjustments, long enough to include the effect of a flush on the
 /// follower's device.
-const LOOK: Duration = Duration::from_millis(250);
+const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Initial rate in bytes per second if producers are active.
 const FIRST: u64 = 64 << 20;
 
 /// Minimum rate in bytes per second, on top of twice the produce rate. A slower follower would
 /// never catch up.
-const LEAST: u64 = 16 << 20;
+const MIN_RATE: u64 = 16 << 20;
 
 /// Lower bound of the baseline latency, in nanoseconds. Shorter waits are not noticeable, and with
 /// `write.caching` there are hardly any.
@@ -51,7 +51,7 @@ const SHORT: u64 = 100_000;
 const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Retry interval for tasks that must not send until the statistics have been collected.
-const SOON: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A rate in bytes per second that is effectively unlimited.
 const ANY: u64 = 1 << 40;
@@ -93,7 +93,7 @@ enum Phase {
     },
     Sending {
         until: Instant,
-        looked: Instant,
+        adjusted_at: Instant,
         before: ProducerLoad,
     },
 }
@@ -145,11 +145,11 @@ impl CatchUpRate {
             *self = Self::new(self.slowdown);
         }
         let due = match &self.phase {
-            Phase::AtOnce if self.sent < AT_ONCE => return Permission::Now,
+            Phase::AtOnce if self.sent < BURST_BYTES => return Permission::Now,
             Phase::AtOnce => return self.pause(now),
             Phase::Settling { since } => *since + SETTLING,
             Phase::Quiet { since, .. } => *since + QUIET,
-            Phase::Sending { looked, .. } => *looked + LOOK,
+            Phase::Sending { adjusted_at, .. } => *adjusted_at + ADJUSTMENT_INTERVAL,
         };
         let left = due.saturating_duration_since(now);
         if left.is_zero()
@@ -162,7 +162,7 @@ impl CatchUpRate {
         }
         match self.phase {
             Phase::Sending { .. } => Permission::Now,
-            _ => Permission::In(left.max(SOON)),
+            _ => Permission::In(left.max(RETRY_INTERVAL)),
         }
     }
 
@@ -185,17 +185,17 @@ impl CatchUpRate {
             }
             Phase::Sending {
                 until,
-                looked,
+                adjusted_at,
                 before,
             } => {
-                let (until, took) = (*until, now.saturating_duration_since(*looked));
+                let (until, elapsed) = (*until, now.saturating_duration_since(*adjusted_at));
                 let waits = produced.waits.since(&before.waits);
                 let added = produced.bytes.saturating_sub(before.bytes);
                 if !waits.is_empty() && (self.usual.is_none() || now >= until) {
                     self.pause(now);
                     return;
                 }
-                self.adapt(&waits, per_second(added, took), took);
+                self.adapt(&waits, per_second(added, elapsed), elapsed);
                 self.send(until, now, produced);
             }
         }
@@ -206,11 +206,11 @@ impl CatchUpRate {
         Permission::In(SETTLING)
     }
 
-    fn send(&mut self, until: Instant, looked: Instant, before: ProducerLoad) {
+    fn send(&mut self, until: Instant, adjusted_at: Instant, before: ProducerLoad) {
         self.sent = 0;
         self.phase = Phase::Sending {
             until,
-            looked,
+            adjusted_at,
             before,
         };
     }
@@ -231,9 +231,9 @@ impl CatchUpRate {
         };
     }
 
-    /// Adjusts the rate from the latencies measured while sending for `took`. `added` is the
+    /// Adjusts the rate from the latencies measured while sending for `elapsed`. `added` is the
     /// produce rate in bytes per second.
-    fn adapt(&mut self, waits: &Counts, added: u64, took: Duration) {
+    fn adapt(&mut self, waits: &Counts, added: u64, elapsed: Duration) {
         let Some(usual) = self.usual else {
             return;
         };
@@ -243,9 +243,9 @@ impl CatchUpRate {
             true => self.rate * 2,
             false if waits.quantile(0.99) <= tolerated => self.rate / 10 * 11,
             // The achieved rate may have been below the limit.
-            false => self.rate.min(per_second(self.sent, took)) / 10 * 7,
+            false => self.rate.min(per_second(self.sent, elapsed)) / 10 * 7,
         };
-        self.rate = rate.max(LEAST + 2 * added).min(ANY);
+        self.rate = rate.max(MIN_RATE + 2 * added).min(ANY);
     }
 }
 
@@ -356,7 +356,7 @@ mod tests {
     fn a_small_backlog_is_not_throttled() {
         let mut broker = Broker::new(1e9, true);
         for _ in 0..3 {
-            for _ in 0..AT_ONCE / RUN {
+            for _ in 0..BURST_BYTES / RUN {
                 let turn = broker.catch_up_rate.turn(broker.now);
                 assert_eq!((turn, broker.catch_up_rate.rate()), (Permission::Now, ANY));
                 broker.catch_up_rate.sent(RUN, broker.now);
@@ -370,7 +370,7 @@ mod tests {
         let mut catch_up_rate = CatchUpRate::new(NonZeroU32::MIN);
         let mut now = Instant::now();
         catch_up_rate.send(now + SENDING, now, ProducerLoad::default());
-        now += LOOK;
+        now += ADJUSTMENT_INTERVAL;
         assert_eq!(catch_up_rate.turn(now), Permission::CollectStatistics);
         assert_eq!(catch_up_rate.turn(now), Permission::Now);
         now += COLLECTION_TIMEOUT;
@@ -395,9 +395,9 @@ mod tests {
             sum_ns: 0,
             counts: vec![(1_000_000, 100)],
         };
-        catch_up_rate.adapt(&waits, 100 << 20, LOOK);
-        assert_eq!(catch_up_rate.rate, LEAST + (200 << 20));
-        catch_up_rate.adapt(&waits, 0, LOOK);
-        assert_eq!(catch_up_rate.rate, LEAST);
+        catch_up_rate.adapt(&waits, 100 << 20, ADJUSTMENT_INTERVAL);
+        assert_eq!(catch_up_rate.rate, MIN_RATE + (200 << 20));
+        catch_up_rate.adapt(&waits, 0, ADJUSTMENT_INTERVAL);
+        assert_eq!(catch_up_rate.rate, MIN_RATE);
     }
 }

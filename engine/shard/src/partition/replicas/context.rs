@@ -30,7 +30,7 @@ use crate::partition::dirty::DirtyList;
 use crate::partition::problems::LogProblems;
 use crate::partition::remote::RemoteReads;
 use crate::partition::{OtherReplicas, Partition};
-use crate::refused_sequences::RefusedSequences;
+use crate::refused_sequences::RejectedSequences;
 
 /// Maximum unwritten bytes from a shard's catch-up streams, which is what a live write can find
 /// ahead of it at the device. It allows 1 GB/s at a write latency of 4 ms.
@@ -84,7 +84,7 @@ pub struct ReplicaContext {
     /// Paces the catch-up streams against the device, and leaves most of `budget` to live frames.
     pub(super) catch_up_window: MemoryBudget,
     /// Producers whose batches for this shard's partitions were rejected.
-    pub refused_sequences: RefusedSequences<LogId>,
+    pub rejected_sequences: RejectedSequences<LogId>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) produced: CollectProducerLoad,
     pub(super) feature_level: Box<dyn Fn() -> u16>,
@@ -125,7 +125,7 @@ impl ReplicaContext {
             delayed_bytes: Cell::default(),
             budget: parts.budget,
             catch_up_window: MemoryBudget::new(window, usize::MAX),
-            refused_sequences: RefusedSequences::default(),
+            rejected_sequences: RejectedSequences::default(),
             throttle: parts.throttle,
             produced: parts.produced,
             feature_level: parts.feature_level,
@@ -151,7 +151,7 @@ impl ReplicaContext {
 
     /// Throttles a low-priority reader that has just read `bytes` of old data, in favor of
     /// producers and followers. Returns when the reader may continue.
-    pub async fn give_way(&self, bytes: usize) {
+    pub async fn throttle_reader(&self, bytes: usize) {
         self.throttle.take(bytes, millrace_runtime::now());
         loop {
             match self.throttle.turn(millrace_runtime::now()) {

@@ -25,11 +25,11 @@ use crate::budget::Permit;
 use crate::partition::Partition;
 
 /// Maximum number of messages in one write, about 100 KiB.
-const MESSAGES_A_WRITE: usize = 1024;
+const MESSAGES_PER_WRITE: usize = 1024;
 
 /// Chunks taken from the stream at once within a run. A chunk is usually one packet, so less than
 /// 256 KiB is read beyond the run.
-const CHUNKS_A_READ: usize = 32;
+const CHUNKS_PER_READ: usize = 32;
 
 /// The permits that a run of frames holds until it is written.
 pub(crate) struct RunPermits {
@@ -50,11 +50,13 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
         match link.open(leader, shard).await {
             Ok((outgoing, incoming)) => {
                 let followed = follow_on(context, puller, outgoing, incoming).await;
-                if let Err(why) = followed {
-                    millrace_log::info!(%leader, %shard, why, "the stream from the leader ended");
+                if let Err(reason) = followed {
+                    millrace_log::info!(%leader, %shard, why = reason, "the stream from the leader ended");
                 }
             }
-            Err(why) => millrace_log::debug!(%leader, %shard, why, "cannot reach the leader"),
+            Err(reason) => {
+                millrace_log::debug!(%leader, %shard, why = reason, "cannot reach the leader")
+            }
         }
         // The replicas subscribe again after a backoff.
         puller.lost();
@@ -62,16 +64,16 @@ pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, pull
 }
 
 /// The reason why a stream ended, for the log.
-type Why = &'static str;
+type EndReason = &'static str;
 
-const ENDED: Why = "the stream was closed or its connection was lost";
+const ENDED: EndReason = "the stream was closed or its connection was lost";
 
 async fn follow_on(
     context: &Rc<ReplicaContext>,
     puller: &Puller,
     mut outgoing: impl Outgoing,
     mut incoming: impl Incoming,
-) -> Result<(), Why> {
+) -> Result<(), EndReason> {
     let open = ReplicaOpen {
         cluster: context.cluster,
         broker: context.broker,
@@ -91,7 +93,7 @@ async fn follow_on(
             puller,
             incoming: &mut incoming,
             records: RecordReader::new(rest),
-            received: vec![Bytes::new(); CHUNKS_A_READ],
+            received: vec![Bytes::new(); CHUNKS_PER_READ],
         };
         reader.read().await
     };
@@ -105,7 +107,7 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
     let mut records = BytesMut::new();
     loop {
         let something = puller.latest_messages.changed().notified();
-        for _ in 0..MESSAGES_A_WRITE {
+        for _ in 0..MESSAGES_PER_WRITE {
             let Some(record) = puller.next_record() else {
                 break;
             };
@@ -122,8 +124,8 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
 }
 
 /// Reads the response to the opening message and returns the bytes received after it.
-async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, Why> {
-    const INVALID_RESPONSE: Why = "the leader's response is invalid";
+async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQueue, EndReason> {
+    const INVALID_RESPONSE: EndReason = "the leader's response is invalid";
     let mut reader = MessageReader::default();
     let preface = loop {
         match reader.preface() {
@@ -134,7 +136,7 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
     };
     let leader = puller.leader;
     loop {
-        let answered = match preface.kind {
+        let responded = match preface.kind {
             StreamKind::Replicate => reader.message::<ReplicaOpened>().map(|opened| {
                 let opened = opened?;
                 Some(match opened.broker == leader {
@@ -148,9 +150,9 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
                 Some(Err("the stream was refused"))
             }),
         };
-        match answered {
+        match responded {
             Ok(Some(Ok(()))) => return Ok(reader.into_rest()),
-            Ok(Some(Err(why))) => return Err(why),
+            Ok(Some(Err(reason))) => return Err(reason),
             Ok(None) => reader.push(chunk_soon(incoming).await.map_err(|_| ENDED)?),
             Err(_) => return Err(INVALID_RESPONSE),
         }
@@ -167,13 +169,13 @@ struct Reader<'a, I> {
 }
 
 impl<I: Incoming> Reader<'_, I> {
-    async fn read(&mut self) -> Result<(), Why> {
+    async fn read(&mut self) -> Result<(), EndReason> {
         let mut time_slice = TimeSlice::default();
         loop {
             match self.records.next_record::<LeaderRecord>() {
                 Ok(Some(record)) => {
                     time_slice.awaiting(self.handle_message(record)).await?;
-                    time_slice.go_on().await;
+                    time_slice.proceed().await;
                 }
                 Ok(None) => {
                     let chunk = time_slice.awaiting(self.incoming.chunk()).await;
@@ -184,7 +186,7 @@ impl<I: Incoming> Reader<'_, I> {
         }
     }
 
-    async fn handle_message(&mut self, record: LeaderRecord) -> Result<(), Why> {
+    async fn handle_message(&mut self, record: LeaderRecord) -> Result<(), EndReason> {
         let LeaderRecord { log, session, body } = record;
         if let LeaderBody::Frames { len, mark } = body {
             return self.frames(log, session, len as usize, mark).await;
@@ -220,7 +222,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 
     /// Reserves memory for the `len` bytes that follow a record, and reads them.
-    async fn run(&mut self, len: usize) -> Result<(Vec<Bytes>, Permit), Why> {
+    async fn run(&mut self, len: usize) -> Result<(Vec<Bytes>, Permit), EndReason> {
         let budget = &self.context.budget;
         if len > budget.limit().max(MAX_FRAME_LEN) {
             return Err("the leader's frames are longer than any valid run");
@@ -241,7 +243,7 @@ impl<I: Incoming> Reader<'_, I> {
     }
 
     /// Reads a tier state and passes it to the partition.
-    async fn tier(&mut self, log: LogId, session: u64, len: usize) -> Result<(), Why> {
+    async fn tier(&mut self, log: LogId, session: u64, len: usize) -> Result<(), EndReason> {
         let (chunks, _memory) = self.run(len).await?;
         let bytes = chunks.concat();
         let tier = bytes
@@ -249,7 +251,7 @@ impl<I: Incoming> Reader<'_, I> {
             .ok_or("the leader sent an invalid tier state")?;
         if let Some((partition, _)) = self.puller.in_session(log, session) {
             partition.hold_evictions(bytes.get(TierState::LEN) == Some(&1));
-            partition.learn_tier(TierState::decode(tier));
+            partition.record_tier(TierState::decode(tier));
             // The leader may not have compared this head with the store.
             partition.set_comparison(crate::partition::Comparison::Pending);
         }
@@ -257,7 +259,12 @@ impl<I: Incoming> Reader<'_, I> {
     }
 
     /// Reads the state that follows `body`, and restarts the partition's log with it.
-    async fn snapshot(&mut self, log: LogId, session: u64, body: LeaderBody) -> Result<(), Why> {
+    async fn snapshot(
+        &mut self,
+        log: LogId,
+        session: u64,
+        body: LeaderBody,
+    ) -> Result<(), EndReason> {
         let (chunks, memory) = self.run(body.run_len()).await?;
         let snapshot = snapshots::check(body, chunks).await;
         let Some((partition, session)) = self.puller.in_session(log, session) else {
@@ -267,7 +274,7 @@ impl<I: Incoming> Reader<'_, I> {
             Ok(snapshot) => partition.restore(session, snapshot),
             Err(error) => {
                 millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected producer state from the leader");
-                refuse(&partition, session, memory);
+                reject(&partition, session, memory);
             }
         }
         Ok(())
@@ -280,7 +287,7 @@ impl<I: Incoming> Reader<'_, I> {
         session: u64,
         len: usize,
         mark: ReplicaMark,
-    ) -> Result<(), Why> {
+    ) -> Result<(), EndReason> {
         let catch_up = match self.puller.class {
             StreamClass::Live => None,
             StreamClass::CatchUp => Some(self.catch_up_room(len).await),
@@ -291,7 +298,7 @@ impl<I: Incoming> Reader<'_, I> {
             return Ok(());
         };
         if !partition.accepts_within(&self.context.budget) {
-            refuse(&partition, session, memory);
+            reject(&partition, session, memory);
             return Ok(());
         }
         match ReplicaRun::check(log, chunks) {
@@ -303,7 +310,7 @@ impl<I: Incoming> Reader<'_, I> {
             ),
             Err(error) => {
                 millrace_log::warn!(partition = partition.name(), leader = %self.puller.leader, %error, "rejected frames from the leader");
-                refuse(&partition, session, memory);
+                reject(&partition, session, memory);
             }
         }
         Ok(())
@@ -311,9 +318,9 @@ impl<I: Incoming> Reader<'_, I> {
 }
 
 /// Ends a session whose data is invalid or cannot be stored. The replica retries after a backoff.
-fn refuse(partition: &Partition, session: SessionId, memory: Permit) {
+fn reject(partition: &Partition, session: SessionId, memory: Permit) {
     drop(memory);
-    let message = LeaderMessage::Refused(ErrorCode::CorruptMessage);
-    let refused = FollowerInput::Message { session, message };
-    partition.handle_input(Input::Follower(refused));
+    let message = LeaderMessage::Rejected(ErrorCode::CorruptMessage);
+    let rejected = FollowerInput::Message { session, message };
+    partition.handle_input(Input::Follower(rejected));
 }

@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 
 use millrace_model::LogId;
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 
 /// A queue that keeps only the latest message of each partition.
 pub(super) struct LatestMessages<T> {
     order: RefCell<VecDeque<LogId>>,
     latest: RefCell<HashMap<LogId, T>>,
     closed: Cell<bool>,
-    changed: Notice,
+    changed: Notify,
 }
 
 impl<T> Default for LatestMessages<T> {
@@ -26,7 +26,7 @@ impl<T> Default for LatestMessages<T> {
             order: RefCell::default(),
             latest: RefCell::default(),
             closed: Cell::new(false),
-            changed: Notice::default(),
+            changed: Notify::default(),
         }
     }
 }
@@ -72,7 +72,7 @@ impl<T> LatestMessages<T> {
     }
 
     /// Returns the notice that fires when a partition is added to the queue.
-    pub(super) fn changed(&self) -> &Notice {
+    pub(super) fn changed(&self) -> &Notify {
         &self.changed
     }
 }

@@ -53,7 +53,7 @@ pub use catch_up_rate::ProducerLoad;
 pub use context::{ReplicaContext, ReplicaContextParts};
 pub(crate) use following::RunPermits;
 #[cfg(feature = "simulated")]
-pub use proposals::{ANSWER_TO_PROPOSAL, PROPOSAL};
+pub use proposals::{PROPOSAL, RESPONSE_TO_PROPOSAL};
 pub use pull::Link;
 pub use sending::{FollowerStream, Job};
 pub use serve::{FindPartition, serve_replica_stream};

@@ -11,13 +11,13 @@ use std::rc::{Rc, Weak};
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     AlterPartition, Command, CommandResult, InSyncMember, LeaderRecovery, PartitionOutcome,
     Resignation,
 };
 use millrace_replication::partition::{
-    AlterAnswer, InSyncState, Input, LeaderInput, Proposal, ProposalId,
+    AlterResponse, InSyncState, Input, LeaderInput, Proposal, ProposalId,
 };
 use millrace_runtime::{Class, fault_point, spawn};
 
@@ -25,7 +25,7 @@ use crate::partition::Partition;
 use crate::planted::{Planted, is_planted};
 
 /// Maximum number of partitions in one command, about 100 KiB of the metadata log.
-const PARTITIONS_A_COMMAND: usize = 1000;
+const PARTITIONS_PER_COMMAND: usize = 1000;
 
 /// The [`fault_point`] before proposals are sent.
 #[allow(unreachable_pub, reason = "exported only to the simulator")]
@@ -33,11 +33,11 @@ pub const PROPOSAL: &str = "proposal";
 
 /// The [`fault_point`] before the response is delivered to the partitions.
 #[allow(unreachable_pub, reason = "exported only to the simulator")]
-pub const ANSWER_TO_PROPOSAL: &str = "answer to a proposal";
+pub const RESPONSE_TO_PROPOSAL: &str = "answer to a proposal";
 
 /// Submits a command to the controller.
 pub(crate) type Propose =
-    Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<CommandResult, Refusal>>>>>;
+    Box<dyn Fn(Command) -> Pin<Box<dyn Future<Output = Result<CommandResult, Rejection>>>>>;
 
 /// The shard's queue of in-sync set proposals.
 pub(super) struct Proposals {
@@ -70,7 +70,7 @@ impl Proposals {
         &self,
         epoch: BrokerEpoch,
         partitions: Vec<Resignation>,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let broker = self.broker;
         let command = Command::ResignLeaders {
             broker,
@@ -106,7 +106,7 @@ impl Proposals {
         loop {
             let batch: Vec<_> = {
                 let mut queue = self.queue.borrow_mut();
-                let count = queue.len().min(PARTITIONS_A_COMMAND);
+                let count = queue.len().min(PARTITIONS_PER_COMMAND);
                 queue.drain(..count).collect()
             };
             let Some(first) = batch.first() else { break };
@@ -116,14 +116,14 @@ impl Proposals {
                 partitions: batch.iter().map(alter).collect(),
             };
             fault_point(PROPOSAL).await;
-            let answer = (self.propose)(command).await;
-            fault_point(ANSWER_TO_PROPOSAL).await;
-            let mut outcomes = match answer {
+            let response = (self.propose)(command).await;
+            fault_point(RESPONSE_TO_PROPOSAL).await;
+            let mut outcomes = match response {
                 Ok(CommandResult::Partitions(outcomes)) => outcomes.into_iter().map(Ok).collect(),
                 Ok(_) => VecDeque::new(),
-                Err(refusal) => {
-                    millrace_log::debug!(%refusal, "cannot change the in-sync replicas");
-                    batch.iter().map(|_| Err(refusal.code)).collect()
+                Err(rejection) => {
+                    millrace_log::debug!(refusal = %rejection, "cannot change the in-sync replicas");
+                    batch.iter().map(|_| Err(rejection.code)).collect()
                 }
             };
             for queued in batch {
@@ -161,20 +161,20 @@ fn notify(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
     let Some(partition) = partition.filter(is_meant) else {
         return;
     };
-    partition.handle_input(answered(queued.proposal.id, outcome));
+    partition.handle_input(handle_response(queued.proposal.id, outcome));
 }
 
-fn answered(id: ProposalId, outcome: Result<PartitionOutcome, ErrorCode>) -> Input {
-    let answer = match outcome {
-        Err(code) => AlterAnswer::from_error(code),
+fn handle_response(id: ProposalId, outcome: Result<PartitionOutcome, ErrorCode>) -> Input {
+    let response = match outcome {
+        Err(code) => AlterResponse::from_error(code),
         Ok(outcome) => match (outcome.code, outcome.partition) {
-            (ErrorCode::None, Some(partition)) => AlterAnswer::Committed(InSyncState {
+            (ErrorCode::None, Some(partition)) => AlterResponse::Committed(InSyncState {
                 in_sync: partition.in_sync.into_iter().collect(),
                 partition_epoch: partition.partition_epoch,
             }),
-            (ErrorCode::None, None) => AlterAnswer::Unknown,
-            (code, _) => AlterAnswer::from_error(code),
+            (ErrorCode::None, None) => AlterResponse::Unknown,
+            (code, _) => AlterResponse::from_error(code),
         },
     };
-    Input::Leader(LeaderInput::Answered { id, answer })
+    Input::Leader(LeaderInput::Answered { id, response })
 }

@@ -19,13 +19,13 @@ use super::proposals::Proposals;
 use crate::partition::Partition;
 
 /// Retry interval if the controller made no decision because it was unreachable or had no leader.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Retry interval if no other replica could lead. An in-sync replica may come back.
 const NO_SUCCESSOR_RETRY: Duration = Duration::from_secs(5);
 
 /// Maximum number of partitions in one command, about 30 KiB of the metadata log.
-const PARTITIONS_A_COMMAND: usize = 1000;
+const PARTITIONS_PER_COMMAND: usize = 1000;
 
 /// The shard's pending resignations.
 pub(super) struct Resignations {
@@ -82,7 +82,7 @@ impl Resignations {
                 break;
             }
             if batch.is_empty() {
-                sleep(AGAIN).await;
+                sleep(RETRY_INTERVAL).await;
                 continue;
             }
             match self.proposals.resign(broker_epoch, batch.clone()).await {
@@ -92,11 +92,11 @@ impl Resignations {
                     }
                 }
                 // A newer incarnation is replacing this broker.
-                Err(refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => break,
-                Ok(_) => sleep(AGAIN).await,
-                Err(refusal) => {
-                    millrace_log::warn!(%refusal, "cannot resign as leader of failed logs yet");
-                    sleep(AGAIN).await;
+                Err(rejection) if rejection.code == ErrorCode::StaleBrokerEpoch => break,
+                Ok(_) => sleep(RETRY_INTERVAL).await,
+                Err(rejection) => {
+                    millrace_log::warn!(refusal = %rejection, "cannot resign as leader of failed logs yet");
+                    sleep(RETRY_INTERVAL).await;
                 }
             }
         }
@@ -120,7 +120,7 @@ impl Resignations {
             .iter()
             .filter(|(_, wanted)| wanted.at <= now)
             .map(resignation)
-            .take(PARTITIONS_A_COMMAND)
+            .take(PARTITIONS_PER_COMMAND)
             .collect()
     }
 
@@ -143,7 +143,7 @@ impl Resignations {
             .and_then(|it| it.propose_successor(broker_epoch))
         {
             self.proposals.add(&wanted.partition, log, proposal);
-            wanted.at = millrace_runtime::now() + AGAIN;
+            wanted.at = millrace_runtime::now() + RETRY_INTERVAL;
             return;
         }
         wanted.at = millrace_runtime::now() + NO_SUCCESSOR_RETRY;

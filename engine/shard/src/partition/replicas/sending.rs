@@ -38,7 +38,7 @@ use super::context::ReplicaContext;
 use super::latest_messages::LatestMessages;
 use super::snapshots::restart_message;
 use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
-use super::throttle::{LOOK_AGAIN, Permission, Throttled};
+use super::throttle::{Permission, RECHECK_INTERVAL, Throttled};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
 use crate::join::immediately;
@@ -58,7 +58,7 @@ const READ_WINDOW: usize = 4 * RUN_LEN;
 const MAX_LIVE_LAG_BYTES: u64 = 1 << 20;
 
 /// Maximum number of messages in one write, about 100 KiB.
-const MESSAGES_A_WRITE: usize = 1024;
+const MESSAGES_PER_WRITE: usize = 1024;
 
 /// Time for which a watermark waits to be sent together with frames. Only consumers that read from
 /// the follower need it, and each packet wakes the follower's shard, which is busy storing frames.
@@ -416,7 +416,7 @@ impl FollowerStream {
         let now = millrace_runtime::now();
         let mut wait = match context.throttle.turn(now) {
             Permission::Now => None,
-            Permission::In(wait) => return Next::Wait(Some(wait.min(LOOK_AGAIN))),
+            Permission::In(wait) => return Next::Wait(Some(wait.min(RECHECK_INTERVAL))),
             Permission::CollectStatistics => return Next::CollectStatistics,
         };
         let at = jobs.iter().position(|next| {
@@ -472,7 +472,7 @@ impl FollowerStream {
     }
 
     fn put_messages(self: &Rc<Self>, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
-        for _ in 0..MESSAGES_A_WRITE {
+        for _ in 0..MESSAGES_PER_WRITE {
             let Some((log, (session, body))) = self.messages.take() else {
                 return;
             };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 use millrace_net::TimeSlice;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::{Input, LeaderInput, LeaderMessage, SessionId};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::{
@@ -41,7 +41,7 @@ pub trait FindPartition: Clone + 'static {
     ///
     /// # Errors
     /// The partition does not belong to this shard or cannot be opened.
-    async fn find(&self, log: LogId) -> Result<Rc<Partition>, Refusal>;
+    async fn find(&self, log: LogId) -> Result<Rc<Partition>, Rejection>;
 }
 
 /// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
@@ -57,10 +57,10 @@ pub async fn serve_replica_stream(
 ) {
     let opening = match check(&context, from, &open) {
         Ok(()) => opened(&context),
-        Err(refusal) => {
-            millrace_log::warn!(%from, %refusal, "refused a replica stream");
-            let refused = encode(StreamKind::Control, &Response::Error(wire_error(refusal)));
-            if let Ok(bytes) = refused {
+        Err(rejection) => {
+            millrace_log::warn!(%from, refusal = %rejection, "refused a replica stream");
+            let rejected = encode(StreamKind::Control, &Response::Error(wire_error(rejection)));
+            if let Ok(bytes) = rejected {
                 // The peer may have stopped reading.
                 let _ = outgoing.write(&mut [bytes]).await;
                 outgoing.finish();
@@ -96,17 +96,17 @@ pub async fn serve_replica_stream(
     stream.end();
 }
 
-fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result<(), Refusal> {
+fn check(context: &ReplicaContext, from: BrokerId, open: &ReplicaOpen) -> Result<(), Rejection> {
     let code = ErrorCode::ClusterAuthorizationFailed;
     if open.cluster != context.cluster {
         let message = format!("this broker belongs to cluster {}", context.cluster);
-        return Err(Refusal::new(code, message));
+        return Err(Rejection::new(code, message));
     }
     match open.broker == from {
         true => Ok(()),
         false => {
             let message = format!("broker {from} claims to be broker {}", open.broker);
-            Err(Refusal::new(code, message))
+            Err(Rejection::new(code, message))
         }
     }
 }
@@ -143,13 +143,13 @@ impl<P: FindPartition> Reader<P> {
             if incoming.take_loss_report() {
                 for partition in self.stream.partitions() {
                     partition.handle_input(Input::Leader(LeaderInput::LossyLink(self.from)));
-                    time_slice.go_on().await;
+                    time_slice.proceed().await;
                 }
             }
             match records.next_record::<FollowerRecord>() {
                 Ok(Some(record)) => {
                     self.handle_message(record).await;
-                    time_slice.go_on().await;
+                    time_slice.proceed().await;
                 }
                 Ok(None) => records.push(time_slice.awaiting(incoming.chunk()).await?),
                 Err(error) => {
@@ -163,7 +163,7 @@ impl<P: FindPartition> Reader<P> {
     async fn handle_message(self: &Rc<Self>, record: FollowerRecord) {
         let log = record.log;
         if let Some(partition) = self.partitions.open(log) {
-            return self.pass_on(&partition, &record);
+            return self.forward(&partition, &record);
         }
         let before = self.opening.borrow_mut().insert(log, record);
         if before.is_some() || !matches!(record.body, FollowerBody::Subscribe(_)) {
@@ -191,19 +191,19 @@ impl<P: FindPartition> Reader<P> {
             return;
         };
         match found {
-            Ok(partition) => self.pass_on(&partition, &record),
-            Err(refusal) => {
+            Ok(partition) => self.forward(&partition, &record),
+            Err(rejection) => {
                 let session = SessionId {
                     broker_epoch: self.broker_epoch,
                     number: record.session,
                 };
-                let refused = LeaderMessage::Refused(refusal.code);
-                self.stream.queue_message(log, session, refused);
+                let rejected = LeaderMessage::Rejected(rejection.code);
+                self.stream.queue_message(log, session, rejected);
             }
         }
     }
 
-    fn pass_on(&self, partition: &Rc<Partition>, record: &FollowerRecord) {
+    fn forward(&self, partition: &Rc<Partition>, record: &FollowerRecord) {
         if self.stream.has_ended() {
             return;
         }

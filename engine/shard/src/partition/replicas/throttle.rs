@@ -22,7 +22,7 @@ use super::catch_up_rate::{CatchUpRate, ProducerLoad};
 const SAVED: Duration = Duration::from_millis(200);
 
 /// Interval at which a throttled replica rechecks its rate, which may have been raised or removed.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(1);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limits, in bytes per second, for throttled replicas that fetch from this broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -131,7 +131,7 @@ impl Throttle {
         let follower = follower.and_then(|follower| state.followers_next.get(&follower).copied());
         let next = leader.into_iter().chain(follower).max()?;
         let wait = next.saturating_duration_since(now);
-        (!wait.is_zero()).then_some(wait.min(LOOK_AGAIN))
+        (!wait.is_zero()).then_some(wait.min(RECHECK_INTERVAL))
     }
 
     /// Charges `bytes` to the limits that `throttled` returns.

@@ -88,7 +88,7 @@ pub fn leader_body(message: &LeaderMessage) -> Option<LeaderBody> {
             end: *end,
         },
         LeaderMessage::OutOfRange { log_start } => LeaderBody::OutOfRange(*log_start),
-        LeaderMessage::Refused(code) => LeaderBody::refused(*code),
+        LeaderMessage::Rejected(code) => LeaderBody::refused(*code),
     })
 }
 
@@ -103,7 +103,7 @@ pub fn leader_message(body: LeaderBody) -> Option<LeaderMessage> {
         LeaderBody::Watermark(mark) => LeaderMessage::Watermark(watermark(mark)),
         LeaderBody::Diverging { epoch, end } => LeaderMessage::Diverging { epoch, end },
         LeaderBody::OutOfRange(log_start) => LeaderMessage::OutOfRange { log_start },
-        LeaderBody::Refused(code) => LeaderMessage::Refused(ErrorCode::from_i16(code)),
+        LeaderBody::Refused(code) => LeaderMessage::Rejected(ErrorCode::from_i16(code)),
     })
 }
 

@@ -11,7 +11,7 @@ use millrace_model::Timestamp;
 use millrace_net::task_watch::{Work, named};
 use millrace_runtime::{Class, sleep, spawn};
 
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::Partition;
 
 /// The shard's replica timers.
@@ -23,7 +23,7 @@ pub(super) struct WakeTimes {
 #[derive(Default)]
 struct Times {
     due: RefCell<BTreeMap<Timestamp, Vec<Weak<Partition>>>>,
-    nearer: Notice,
+    earlier_deadline: Notify,
 }
 
 impl WakeTimes {
@@ -45,7 +45,7 @@ impl WakeTimes {
         let is_nearer = due.first_key_value().is_none_or(|(first, _)| at < *first);
         due.entry(at).or_default().push(Weak::clone(partition));
         if is_nearer {
-            times.nearer.notify();
+            times.earlier_deadline.notify();
         }
     }
 }
@@ -53,18 +53,18 @@ impl WakeTimes {
 /// Ticks partitions as their deadlines arrive. Never returns.
 async fn ring(times: Rc<Times>, now: impl Fn() -> Timestamp) {
     loop {
-        let nearer = times.nearer.notified();
+        let earlier_deadline = times.earlier_deadline.notified();
         let first = {
             let due = times.due.borrow();
             due.first_key_value().map(|(at, _)| *at)
         };
         let Some(first) = first else {
-            nearer.await;
+            earlier_deadline.await;
             continue;
         };
         let wait = u64::try_from(first.0.saturating_sub(now().0)).unwrap_or(0);
         if wait > 0 {
-            or(sleep(Duration::from_millis(wait)), nearer).await;
+            or(sleep(Duration::from_millis(wait)), earlier_deadline).await;
             continue;
         }
         let due = times.due.borrow_mut().pop_first();

@@ -9,7 +9,7 @@ use crate::partition::Partition;
 use crate::partition::replicas::Job;
 
 impl Partition {
-    pub(super) fn carry_out(&self, effect: Effect) {
+    pub(super) fn execute(&self, effect: Effect) {
         let role = &self.role;
         match effect {
             // Already handled by `follow_role`.
@@ -107,6 +107,6 @@ impl Partition {
         }
         self.report_ends();
         self.write();
-        self.note_deadline();
+        self.record_deadline();
     }
 }

@@ -200,7 +200,7 @@ impl Partition {
             // Wake the consumers that read from this follower.
             self.log.notify();
         }
-        self.see_to_damage();
+        self.repair_if_damaged();
         self.watchers.notify_all(self.id);
     }
 
@@ -288,7 +288,7 @@ impl Partition {
             }
             self.follow_role();
             for effect in effects.drain(..) {
-                self.carry_out(effect);
+                self.execute(effect);
             }
         }
         *role.effects.borrow_mut() = effects;

@@ -77,7 +77,7 @@ impl Partition {
         self.role.is_cutting.set(false);
         self.handle_input(Input::Resume(LogView::new(ends, self.log.leader_epochs())));
         self.write();
-        self.see_to_damage();
+        self.repair_if_damaged();
         result
     }
 
@@ -104,7 +104,7 @@ impl Partition {
             self.memory.release_all();
             millrace_log::info!(partition = self.name(), %local_end, end = %tier.end, "the log continues at the end of the remote tier");
         }
-        self.learn_tier(tier);
+        self.record_tier(tier);
         if tier.has_records() {
             self.log.begin_epoch(epoch)?;
             self.end_uploaded_transactions(epoch, bucket).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::partition::{Acks, Admission, Expansion, Replica};
 use millrace_runtime::sleep;
 
@@ -46,12 +46,12 @@ impl Partition {
     }
 
     /// Returns an error unless this broker is the leader.
-    pub fn check_leads(&self) -> Result<(), Refusal> {
+    pub fn check_leads(&self) -> Result<(), Rejection> {
         match self.is_leader() {
             true => Ok(()),
             false => {
                 let code = self.no_leader();
-                Err(Refusal::new(code, not_admitted(code)))
+                Err(Rejection::new(code, not_admitted(code)))
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::partition::replicas::Snapshot;
 
 /// Retry interval for a truncation that could not start because the disk is full.
-const CUT_AGAIN: Duration = Duration::from_millis(500);
+const TRUNCATION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A leader change postpones a truncation only a few times.
 const WARN_AFTER_POSTPONEMENTS: u32 = 10;
@@ -109,7 +109,11 @@ impl Partition {
     }
 
     /// Returns false if the log is unchanged, and the leader must be asked again.
-    async fn try_cut(&self, cut: Cut, snapshot: Option<&Snapshot>) -> Result<bool, ChangeError> {
+    async fn try_truncate(
+        &self,
+        cut: Cut,
+        snapshot: Option<&Snapshot>,
+    ) -> Result<bool, ChangeError> {
         if !self.prepare_cut(cut).await? {
             return Ok(false);
         }
@@ -186,7 +190,7 @@ impl Partition {
 
     async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
         loop {
-            let done = self.try_cut(cut, snapshot).await;
+            let done = self.try_truncate(cut, snapshot).await;
             match (done, cut) {
                 (Ok(true), _) => break,
                 (Ok(false), _) => {
@@ -197,7 +201,7 @@ impl Partition {
                             "the replica stays out of sync until its leader responds to a comparison of their logs"
                         );
                     }
-                    sleep(CUT_AGAIN).await;
+                    sleep(TRUNCATION_RETRY_INTERVAL).await;
                     return self.end_cut(Input::Cut(self.ends()));
                 }
                 // The common records are evicted. A reset to `to` would move the log start offset
@@ -215,7 +219,7 @@ impl Partition {
                 // The leader sent an invalid offset. Ask it again after a pause.
                 (Err(ChangeError::OutOfRange { .. }), Cut::Reset(to)) => {
                     millrace_log::warn!(partition = self.name(), %to, "the leader sent an invalid log start offset");
-                    sleep(CUT_AGAIN).await;
+                    sleep(TRUNCATION_RETRY_INTERVAL).await;
                     break;
                 }
                 (Err(error), _) => {
@@ -229,7 +233,7 @@ impl Partition {
                         self.role.failed.set(true);
                         return self.handle_input(Input::LogFailed);
                     }
-                    sleep(CUT_AGAIN).await;
+                    sleep(TRUNCATION_RETRY_INTERVAL).await;
                 }
             }
         }
@@ -258,7 +262,7 @@ impl Partition {
         self.role.is_cutting.set(false);
         self.handle_input(input);
         self.write();
-        self.see_to_damage();
+        self.repair_if_damaged();
     }
 
     /// Advances the log start offset in a separate task.
@@ -273,7 +277,7 @@ impl Partition {
                 if !is_full || partition.ended.raised().is_some() {
                     break;
                 }
-                sleep(CUT_AGAIN).await;
+                sleep(TRUNCATION_RETRY_INTERVAL).await;
             }
         };
         let moving = named(Work::Retention.on(self.id), moving);

@@ -10,7 +10,7 @@ use millrace_model::LogId;
 use millrace_replication::cluster::balancer::DirectoryMove;
 
 use crate::shard::Shard;
-use crate::shard::pace::beside;
+use crate::shard::pace::offload;
 
 /// The pause between checks while replicas move, in which the probes measure the space again.
 const STEP: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl Shard {
             return DirectoryPlan::Balanced;
         };
         let broker = self.broker();
-        let next = beside(report.replicas.len(), move || {
+        let next = offload(report.replicas.len(), move || {
             let pins: BTreeSet<_> = cluster.pins().collect();
             let is_complete = |log| {
                 cluster

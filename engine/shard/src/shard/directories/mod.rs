@@ -26,14 +26,14 @@ use millrace_controller::FullFiles;
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, ShardId};
 use millrace_net::Spinner;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_storage::Storage;
 use millrace_storage::disk::{DiskError, ShardDisk};
 
 use super::Shard;
 use crate::budget::MemoryBudget;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::{Directory, DirectoryParts};
 use crate::tasks;
 pub use balance::DirectoryPlan;
@@ -56,7 +56,7 @@ pub(super) struct Directories {
     withdrawn: RefCell<BTreeSet<LogId>>,
     /// The number of consecutive failures to open each replicated log.
     failed_openings: RefCell<std::collections::BTreeMap<LogId, u32>>,
-    ticked: Notice,
+    ticked: Notify,
     /// Whether the layout version is known to allow evictions.
     allows_evictions: Cell<bool>,
     allows_eviction_holds: Cell<bool>,
@@ -87,7 +87,7 @@ impl Directories {
             detached: RefCell::default(),
             withdrawn: RefCell::default(),
             failed_openings: RefCell::default(),
-            ticked: Notice::default(),
+            ticked: Notify::default(),
             allows_evictions: Cell::new(false),
             allows_eviction_holds: Cell::new(false),
         }
@@ -142,7 +142,7 @@ impl Shard {
     /// # Errors
     /// The table cannot be written. The change stays in memory, and may or may not be durable.
     #[boxed]
-    pub async fn set_directory(&self, log: LogId, to: DirectoryIndex) -> Result<(), Refusal> {
+    pub async fn set_directory(&self, log: LogId, to: DirectoryIndex) -> Result<(), Rejection> {
         self.directories.set.assign(log, to);
         self.save_placement().await
     }
@@ -150,7 +150,7 @@ impl Shard {
     /// Durably raises the layout version so that segments may be evicted and, if `is_held`, logs
     /// may record that eviction is suspended.
     #[boxed]
-    pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Refusal> {
+    pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Rejection> {
         let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match is_held {
             true => (
                 &self.directories.allows_eviction_holds,
@@ -175,7 +175,7 @@ impl Shard {
     /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this
     /// broker are placed together, which spreads them evenly and takes one write.
     #[boxed]
-    pub async fn place(&self, log: LogId) -> Result<Rc<Directory>, Refusal> {
+    pub async fn place(&self, log: LogId) -> Result<Rc<Directory>, Rejection> {
         let set = &self.directories.set;
         loop {
             match self.directory_of(log) {
@@ -195,7 +195,7 @@ impl Shard {
     }
 
     /// Checks that one of several directories is still at its path.
-    pub(super) async fn check_mounted(&self, directory: &Directory) -> Result<(), Refusal> {
+    pub(super) async fn check_mounted(&self, directory: &Directory) -> Result<(), Rejection> {
         if self.directories.set.is_several() {
             probes::verify(directory).await.map_err(storage_error)?;
         }
@@ -203,7 +203,7 @@ impl Shard {
     }
 
     /// Schedules the removal of a partition's entry if this broker no longer holds it.
-    pub(super) fn note_unassigned(&self, log: LogId) {
+    pub(super) fn record_unassigned(&self, log: LogId) {
         if self.directories.set.is_several() && !self.metadata.is_held(log) {
             self.directories
                 .unassigned
@@ -244,7 +244,7 @@ impl Shard {
         }
     }
 
-    async fn save_placement(&self) -> Result<(), Refusal> {
+    async fn save_placement(&self) -> Result<(), Rejection> {
         let _turn = self.directories.saving.acquire(1).await;
         let set = Arc::clone(&self.directories.set);
         if set.is_saved() {
@@ -275,7 +275,7 @@ async fn remove_obsolete_entries(shard: Rc<Shard>) {
         let mut has_removed = false;
         let remove = |log| {
             if shard.partitions.is_in_use(log) {
-                shard.note_unassigned(log);
+                shard.record_unassigned(log);
             } else if !shard.metadata.is_held(log) {
                 directories.set.remove(log);
                 has_removed = true;
@@ -291,6 +291,6 @@ async fn remove_obsolete_entries(shard: Rc<Shard>) {
     }
 }
 
-fn storage_error(error: impl std::fmt::Display) -> Refusal {
-    Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
+fn storage_error(error: impl std::fmt::Display) -> Rejection {
+    Rejection::new(ErrorCode::KafkaStorageError, error.to_string())
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use millrace_config::data_dir::{DirectoryIndex, DirectoryState, Retirement};
 use millrace_model::LogId;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Command, ReplicaFault, ReplicaReport, TIERED_STORAGE};
 
 use super::{TICK, withdrawals};
@@ -55,8 +55,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
             match round(&shard, &withdrawing, &unable).await {
                 Ok(()) => (settled, has_warned) = (inputs, false),
                 Err(_) if has_warned => {}
-                Err(refusal) => {
-                    millrace_log::warn!(%refusal, "cannot report the state of a data directory or corrupt replica yet");
+                Err(rejection) => {
+                    millrace_log::warn!(refusal = %rejection, "cannot report the state of a data directory or corrupt replica yet");
                     has_warned = true;
                 }
             }
@@ -72,7 +72,7 @@ async fn round(
     shard: &Rc<Shard>,
     withdrawing: &BTreeSet<LogId>,
     unable: &BTreeSet<LogId>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
     let partitions = if shard.directories.set.is_several() {
         shard.placed_partitions().await
@@ -136,7 +136,7 @@ fn next_step(
     Some(Step::Report(report))
 }
 
-async fn propose(shard: &Shard, report: ReplicaReport, logs: &[LogId]) -> Result<(), Refusal> {
+async fn propose(shard: &Shard, report: ReplicaReport, logs: &[LogId]) -> Result<(), Rejection> {
     shard.require_feature_level(TIERED_STORAGE).await?;
     for partitions in logs.chunks(PARTITIONS_PER_COMMAND) {
         let command = Command::ReportReplicas {
@@ -151,7 +151,7 @@ async fn propose(shard: &Shard, report: ReplicaReport, logs: &[LogId]) -> Result
 }
 
 /// Places lost replicas in online directories, if there are any.
-async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Refusal> {
+async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Rejection> {
     for &log in logs {
         let Some(target) = target_of(shard, log).await else {
             continue;

@@ -24,7 +24,7 @@ const MAX_FAILED_OPENINGS: u32 = 2;
 
 impl Shard {
     /// Records the result of opening a log. A full disk is reported as a fault of the directory.
-    pub(in crate::shard) fn note_opening(self: &Rc<Self>, log: LogId, error: Option<&OpenError>) {
+    pub(in crate::shard) fn record_opening(self: &Rc<Self>, log: LogId, error: Option<&OpenError>) {
         let mut failed = self.directories.failed_openings.borrow_mut();
         let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
         if error.is_some_and(|OpenError::Disk(it)| !it.is_full())

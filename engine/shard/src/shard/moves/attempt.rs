@@ -40,8 +40,8 @@ pub(super) enum Interruption {
     Failed(String),
 }
 
-fn failed(why: impl Display) -> Interruption {
-    Interruption::Failed(why.to_string())
+fn failed(reason: impl Display) -> Interruption {
+    Interruption::Failed(reason.to_string())
 }
 
 pub(super) struct Attempt<'a> {
@@ -90,7 +90,7 @@ impl<'a> Attempt<'a> {
                 let unused = source.filter(|_| result.is_ok());
                 (result, unused)
             }
-            Err(why) => (Err(why), Some(target)),
+            Err(reason) => (Err(reason), Some(target)),
         };
         if self.turn.take().is_some() {
             shard.moves.switching.set(None);
@@ -102,7 +102,7 @@ impl<'a> Attempt<'a> {
             // Maintenance resumes compaction.
             shard
                 .maintenance
-                .note_deadline(partition.id(), clock::timestamp());
+                .record_deadline(partition.id(), clock::timestamp());
         }
         if let Some(unused) = unused {
             self.discard(unused).await;

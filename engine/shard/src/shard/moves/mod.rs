@@ -16,7 +16,7 @@ pub use millrace_storage::MoveProgress;
 
 use super::Shard;
 use crate::budget::MemoryBudget;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::partition_name;
 use attempt::{Attempt, Interruption};
 use throttle::MoveThrottle;
@@ -39,8 +39,8 @@ pub(super) struct Moves {
     turn: MemoryBudget,
     /// The partition whose placement is being changed.
     switching: Cell<Option<LogId>>,
-    switched: Notice,
-    retargeted: Notice,
+    switched: Notify,
+    retargeted: Notify,
     /// Only that of shard 0 is used.
     throttle: MoveThrottle,
 }
@@ -51,8 +51,8 @@ impl Default for Moves {
             statuses: RefCell::default(),
             turn: MemoryBudget::new(1, usize::MAX),
             switching: Cell::new(None),
-            switched: Notice::default(),
-            retargeted: Notice::default(),
+            switched: Notify::default(),
+            retargeted: Notify::default(),
             throttle: MoveThrottle::default(),
         }
     }
@@ -126,12 +126,12 @@ async fn run(shard: Rc<Shard>, log: LogId) {
         match result {
             _ if moves.target(log) != target => {}
             Err(Interruption::Retargeted) => {}
-            Err(Interruption::Failed(why)) if shard.metadata.is_held(log) => {
+            Err(Interruption::Failed(reason)) if shard.metadata.is_held(log) => {
                 let partition = partition_name(&shard.metadata.name(log.topic), log);
-                millrace_log::warn!(%partition, why, "cannot move the replica to another directory");
+                millrace_log::warn!(%partition, why = reason, "cannot move the replica to another directory");
                 return moves.update(log, |it| {
                     it.progress = None;
-                    it.failure = Some(why);
+                    it.failure = Some(reason);
                 });
             }
             Ok(()) | Err(Interruption::Failed(_)) => {

@@ -12,7 +12,7 @@ use crate::shard::Shard;
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// A throttled move notices a new rate within this time.
-const LONGEST_WAIT: Duration = Duration::from_millis(250);
+const MAX_WAIT: Duration = Duration::from_millis(250);
 
 /// The time and length of the last chunk. The wait is derived from the current rate, so that raising
 /// a very low rate takes effect at once.
@@ -23,14 +23,14 @@ impl MoveThrottle {
     /// Admits a chunk, or returns the time until the next attempt.
     fn admit(&self, bytes: u64, rate: u64) -> Result<(), Duration> {
         let wait = match self.0.get() {
-            _ if rate == 0 => LONGEST_WAIT,
+            _ if rate == 0 => MAX_WAIT,
             Some((at, last)) => {
                 Duration::from_secs_f64(last as f64 / rate as f64).saturating_sub(elapsed(at))
             }
             None => Duration::ZERO,
         };
         if !wait.is_zero() {
-            return Err(wait.min(LONGEST_WAIT));
+            return Err(wait.min(MAX_WAIT));
         }
         self.0.set(Some((now(), bytes)));
         Ok(())

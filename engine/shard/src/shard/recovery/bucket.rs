@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, FrameHeader, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_storage::CopyRequest;
 use millrace_tier::{Bucket, Priority, Seek, TierError, find, load_head, load_object};
 
@@ -19,9 +19,9 @@ pub(in crate::shard) async fn repair_only_replica(
     shard: &Rc<Shard>,
     name: &str,
     log: &PartitionLog,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     log.check_readable().await.map_err(|error| {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::KafkaStorageError,
             format!("the log of {name} cannot be opened: {error}"),
         )
@@ -44,7 +44,7 @@ pub(super) async fn read(
     shard: &Shard,
     log: LogId,
     request: &CopyRequest,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Vec<u8>, Rejection> {
     let is_tiered = shard.metadata.settings(log).is_ok_and(|it| it.tiers());
     let Some(bucket) = shard.bucket().filter(|_| is_tiered) else {
         return Ok(Vec::new());
@@ -52,7 +52,7 @@ pub(super) async fn read(
     match read_object(&*bucket, log, request).await {
         Err(error @ TierError::Bucket(_)) => {
             let message = format!("a damaged log waits for its records in remote storage: {error}");
-            Err(Refusal::new(ErrorCode::KafkaStorageError, message))
+            Err(Rejection::new(ErrorCode::KafkaStorageError, message))
         }
         frames => Ok(frames.unwrap_or_default()),
     }

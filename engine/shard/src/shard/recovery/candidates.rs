@@ -20,9 +20,9 @@ use millrace_replication::cluster::{self, LeaderRecovery};
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_wire::LogState;
 
-use super::catch_up::{self, Outcome, OwnLog, Rival};
+use super::catch_up::{self, Outcome, OwnLog, PeerCandidate};
 use super::requests::{describe, online_shard};
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::{Partition, RESTART_TIMEOUT};
 use crate::planted::{Planted, is_planted};
 use crate::shard::Shard;
@@ -52,7 +52,7 @@ pub(in crate::shard) struct Candidates {
     catching_up: RefCell<BTreeSet<LogId>>,
     /// Describes the committed records that leaders have begun without.
     pub(super) losses: RefCell<Vec<(LogId, String)>>,
-    changed: Notice,
+    changed: Notify,
     is_running: Cell<bool>,
 }
 
@@ -206,7 +206,7 @@ async fn round(shard: &Rc<Shard>) {
             }
         }
     };
-    join::Together::new(
+    join::JoinAll::new(
         requests
             .iter()
             .map(|((broker, _), logs)| query(*broker, logs)),
@@ -256,7 +256,7 @@ fn decide(
     responses: &Responses,
 ) {
     let (this, log) = (&shard.candidates, own[0].id.parent());
-    let (mut rivals, mut awaited, mut is_opening) = (Vec::new(), Vec::new(), false);
+    let (mut peer_candidates, mut awaited, mut is_opening) = (Vec::new(), Vec::new(), false);
     for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
         let states = || own.iter().map(|it| responses.get(&(broker, it.id)));
         let open = states().map(|it| match it {
@@ -268,7 +268,7 @@ fn decide(
             _ if election.excluded.borrow().contains(&broker) => {}
             Some(logs) => {
                 let handovers = this.with(log, |it| it.handovers.get(&broker).copied());
-                rivals.push(Rival::new(
+                peer_candidates.push(PeerCandidate::new(
                     broker,
                     &state,
                     logs,
@@ -279,15 +279,16 @@ fn decide(
             None => awaited.push(broker),
         }
     }
-    rivals.sort_by_key(|it| !it.is_witness());
-    let plan = rivals
+    peer_candidates.sort_by_key(|it| !it.is_witness());
+    let plan = peer_candidates
         .iter()
-        .find_map(|it| it.plan(own, election.epoch, &rivals));
+        .find_map(|it| it.plan(own, election.epoch, &peer_candidates));
     if let Some(plan) = &plan {
         this.with(log, |it| it.better = Some(plan.broker));
     }
     let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
-    let lacks_witness = !awaited.is_empty() && !rivals.iter().any(Rival::is_witness);
+    let lacks_witness =
+        !awaited.is_empty() && !peer_candidates.iter().any(PeerCandidate::is_witness);
     let awaits_eligible = awaited.iter().any(|it| state.eligible.contains(it));
     // A handover to a stale replica would end the eligibility of the awaited one.
     if lacks_witness && (plan.is_none() || awaits_eligible) {
@@ -296,8 +297,8 @@ fn decide(
             || plan.is_none() && !losses.is_empty()
             || better.is_some_and(|it| awaited.contains(&it));
         // Only a replica that has responded with an equal log suggests that this one is complete.
-        let is_unconfirmed =
-            awaits_eligible && (better.is_some() || !rivals.iter().any(|it| it.contains_all(own)));
+        let is_unconfirmed = awaits_eligible
+            && (better.is_some() || !peer_candidates.iter().any(|it| it.contains_all(own)));
         let wait = match (expects_more, is_unconfirmed) {
             (true, _) => RESTART_TIMEOUT,
             (false, true) => ELIGIBLE_WAIT,
@@ -325,7 +326,11 @@ fn decide(
             }
         });
     }
-    let starts = Vec::from_iter(rivals.iter().flat_map(|it| it.later_starts(shard, own)));
+    let starts = Vec::from_iter(
+        peer_candidates
+            .iter()
+            .flat_map(|it| it.later_starts(shard, own)),
+    );
     if !starts.is_empty() && !election.has_starts.get() {
         return before_next_round(shard, log, async move |shard| {
             catch_up::advance_starts(shard, starts).await;

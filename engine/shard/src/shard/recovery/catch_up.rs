@@ -40,7 +40,7 @@ pub(super) struct OwnLog {
 }
 
 /// Another replica that has described its logs, in the order of the candidate's.
-pub(super) struct Rival {
+pub(super) struct PeerCandidate {
     broker: BrokerId,
     is_eligible: bool,
     logs: Vec<LogDescription>,
@@ -87,7 +87,7 @@ impl OwnLog {
     }
 }
 
-impl Rival {
+impl PeerCandidate {
     pub(super) fn new(
         broker: BrokerId,
         state: &cluster::Partition,
@@ -244,9 +244,9 @@ async fn append(
         };
         let frames = match read(shard, plan.broker, plan.log, request).await {
             Ok(frames) => frames,
-            Err(refusal)
+            Err(rejection)
                 if matches!(
-                    refusal.code,
+                    rejection.code,
                     ErrorCode::KafkaStorageError | ErrorCode::OffsetOutOfRange
                 ) =>
             {

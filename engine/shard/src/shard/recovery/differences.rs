@@ -97,7 +97,7 @@ async fn compare_from(
     };
     let own = log.read_copy(&request).await.unwrap_or_default();
     let other = read(shard, broker, id, request).await.unwrap_or_default();
-    shard.replicas().give_way(other.len()).await;
+    shard.replicas().throttle_reader(other.len()).await;
     let (mut own, mut other) = (frames(&own, id).peekable(), frames(&other, id).peekable());
     let mut reached = from;
     while let (Some(a), Some(b)) = (own.peek(), other.peek()) {

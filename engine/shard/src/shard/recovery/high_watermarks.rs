@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_model::{ErrorCode, LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use crate::partition::{Directory, Partition, PartitionLog};
 use crate::shard::Shard;
@@ -42,7 +42,7 @@ pub(in crate::shard) async fn check_end(
     directory: &Directory,
     name: &str,
     log: &PartitionLog,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (from, end) = (
         log.accepted_end(),
         directory.stored_high_watermark(log.id()),
@@ -57,7 +57,7 @@ pub(in crate::shard) async fn check_end(
         "acknowledged records are lost because their files are missing or older, and no other replica has them"
     );
     log.skip_missing_end(end).await.map_err(|error| {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::KafkaStorageError,
             format!("the log of {name} lacks its last records: {error}"),
         )

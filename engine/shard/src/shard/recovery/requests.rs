@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
 use millrace_replication::partition::OtherLog;
 use millrace_runtime::sleep;
@@ -32,7 +32,7 @@ const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
 /// # Errors
 /// The broker has not joined its cluster, or a log cannot be read.
 #[boxed]
-pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogResponse, Refusal> {
+pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogResponse, Rejection> {
     shard.check_joined()?;
     match request {
         LogRequest::Describe(logs) => {
@@ -97,17 +97,17 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
     })
 }
 
-async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Vec<u8>, Refusal> {
-    let closed = || Refusal::new(ErrorCode::ReplicaNotAvailable, "the log is not open");
+async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Vec<u8>, Rejection> {
+    let closed = || Rejection::new(ErrorCode::ReplicaNotAvailable, "the log is not open");
     let partition = shard.open_partition(log).ok_or_else(closed)?;
     let frames = partition.log().read_copy(request).await;
-    partition.see_to_damage();
+    partition.repair_if_damaged();
     let frames =
-        frames.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
+        frames.map_err(|error| Rejection::new(ErrorCode::KafkaStorageError, error.to_string()))?;
     let (log, from) = (partition.log(), request.offsets.start);
     if frames.is_empty() && !log.has_damage() && !partition.is_lost_at(from) && from < log.ack_end()
     {
-        return Err(Refusal::new(
+        return Err(Rejection::new(
             ErrorCode::OffsetOutOfRange,
             "the log starts later or has other epochs",
         ));
@@ -130,13 +130,13 @@ pub(super) async fn describe(
     shard: &Shard,
     broker: BrokerId,
     logs: &[(LogId, Option<LeaderEpoch>)],
-) -> Result<Option<Vec<LogState>>, Refusal> {
+) -> Result<Option<Vec<LogState>>, Rejection> {
     let request = LogRequest::Describe(logs.to_vec());
     match send(shard, broker, logs[0].0, request, DESCRIBE_TIMEOUT).await {
         Ok(LogResponse::Described(states)) if states.len() == logs.len() => Ok(Some(states)),
         Ok(_) => Err(unexpected_response(broker, "it did not describe the logs")),
-        Err(refusal) if refusal.code == ErrorCode::InvalidRequest => Ok(None),
-        Err(refusal) => Err(refusal),
+        Err(rejection) if rejection.code == ErrorCode::InvalidRequest => Ok(None),
+        Err(rejection) => Err(rejection),
     }
 }
 
@@ -146,7 +146,7 @@ pub(super) async fn read(
     broker: BrokerId,
     log: LogId,
     request: CopyRequest,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Vec<u8>, Rejection> {
     let mut frames = Vec::new();
     loop {
         let part = LogRequest::Read {
@@ -175,9 +175,9 @@ async fn send(
     log: LogId,
     request: LogRequest,
     timeout: Duration,
-) -> Result<LogResponse, Refusal> {
+) -> Result<LogResponse, Rejection> {
     let unavailable = || {
-        Refusal::new(
+        Rejection::new(
             ErrorCode::BrokerNotAvailable,
             format!("broker {broker} does not respond"),
         )
@@ -244,6 +244,6 @@ impl OtherReplicas for PeerReplicas {
     }
 }
 
-fn stopped() -> Refusal {
-    Refusal::new(ErrorCode::BrokerNotAvailable, "the shard has stopped")
+fn stopped() -> Rejection {
+    Rejection::new(ErrorCode::BrokerNotAvailable, "the shard has stopped")
 }

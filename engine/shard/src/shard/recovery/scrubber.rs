@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 use millrace_config::config::Unlimited;
 use millrace_model::{LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::{elapsed, now, random, sleep};
 use millrace_wire::ScrubProgress;
 
 use super::differences;
 use crate::metrics::Counter;
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::partition::Partition;
 use crate::shard::Shard;
 
@@ -37,11 +37,11 @@ pub(in crate::shard) struct Scrubber {
     progress: Cell<ScrubProgress>,
     /// Whether an operator has requested a pass that has not started yet.
     is_requested: Cell<bool>,
-    requested: Notice,
+    requested: Notify,
 }
 
 /// Returns the progress of all shards. With `start`, they first start over.
-pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProgress, Refusal> {
+pub(super) async fn progress(shard: &Rc<Shard>, start: bool) -> Result<ScrubProgress, Rejection> {
     let of_shard = async move |shard: Rc<Shard>| {
         let scrubber = &shard.scrubber;
         if start {
@@ -162,7 +162,7 @@ impl Pass<'_> {
                 Ok(Some((reached, bytes))) => {
                     // An unreadable footer is damage, but does not fail the read.
                     if partition.log().has_damage() {
-                        partition.see_to_damage();
+                        partition.repair_if_damaged();
                     }
                     next = reached;
                     shard.metrics.add(Counter::Scrubbed, bytes as u64);
@@ -203,7 +203,7 @@ impl Pass<'_> {
     async fn pace(&self, partition: &Partition, bytes: usize) {
         let shard = self.shard;
         if self.is_requested {
-            return shard.replicas().give_way(bytes).await;
+            return shard.replicas().throttle_reader(bytes).await;
         }
         let rate = shard.config().log_scrub_rate.0.max(1) as f64 / f64::from(shard.shards().get());
         let pause = sleep(Duration::from_secs_f64(bytes.max(READ_LEN) as f64 / rate));

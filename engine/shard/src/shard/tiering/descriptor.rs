@@ -124,7 +124,7 @@ impl Descriptor {
     #[boxed]
     pub async fn write(&self, bucket: &dyn Bucket, id: TopicId) -> Result<(), StoreError> {
         let change = |stored: Option<&Self>| match stored {
-            Some(it) if it.generation > self.generation => Err(StoreError::Refused(
+            Some(it) if it.generation > self.generation => Err(StoreError::Rejected(
                 "another cluster has taken over the store".to_owned(),
             )),
             Some(it) if it.revision >= self.revision => Ok(None),

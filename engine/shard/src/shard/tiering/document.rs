@@ -1,12 +1,12 @@
 //! Reads and conditionally replaces the JSON objects of a store.
 
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_tier::{Bucket, BucketError, Condition, Priority, TierError, Version, document};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::shard::pace::beside;
+use crate::shard::pace::offload;
 
 /// Maximum writes for one update, each of which may lose against another writer.
 const MAX_ATTEMPTS: usize = 8;
@@ -22,7 +22,7 @@ pub enum StoreError {
     Unavailable(String),
     /// The store's contents are foreign or damaged, which an operator must resolve.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 impl From<BucketError> for StoreError {
@@ -35,16 +35,16 @@ impl From<TierError> for StoreError {
     fn from(error: TierError) -> Self {
         match error {
             TierError::Bucket(_) | TierError::Superseded => Self::Unavailable(error.to_string()),
-            _ => Self::Refused(error.to_string()),
+            _ => Self::Rejected(error.to_string()),
         }
     }
 }
 
-impl From<StoreError> for Refusal {
+impl From<StoreError> for Rejection {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Unavailable(why) => Self::new(ErrorCode::KafkaStorageError, why),
-            StoreError::Refused(why) => Self::new(ErrorCode::InvalidRequest, why),
+            StoreError::Unavailable(reason) => Self::new(ErrorCode::KafkaStorageError, reason),
+            StoreError::Rejected(reason) => Self::new(ErrorCode::InvalidRequest, reason),
         }
     }
 }
@@ -74,7 +74,7 @@ pub async fn update<T: Document>(
         let Some(next) = change(stored.as_ref())? else {
             return Ok(stored);
         };
-        let (parts, next) = beside(next.items(), move || {
+        let (parts, next) = offload(next.items(), move || {
             let body = serde_json::to_vec(&next).expect("all map keys are strings");
             (vec![document::header(&body).into(), body.into()], next)
         })
@@ -94,23 +94,23 @@ async fn read_versioned<T: Document>(
     bucket: &dyn Bucket,
     key: &str,
 ) -> Result<Option<(T, Version)>, StoreError> {
-    let mut why = String::new();
+    let mut reason = String::new();
     for _ in 0..2 {
         let object = match bucket.get(key, None, Priority::Upload).await {
             Err(BucketError::NotFound) => return Ok(None),
             result => result?,
         };
         let bytes = object.bytes;
-        let parsed = beside(bytes.len() / ITEM_LEN, move || {
+        let parsed = offload(bytes.len() / ITEM_LEN, move || {
             let body = document::body(&bytes).map_err(|error| error.to_string())?;
             serde_json::from_slice(body).map_err(|error| error.to_string())
         });
         match parsed.await {
             Ok(value) => return Ok(Some((value, object.version))),
-            Err(error) => why = error,
+            Err(error) => reason = error,
         }
     }
-    Err(StoreError::Refused(format!(
-        "the object `{key}` cannot be read: {why}"
+    Err(StoreError::Rejected(format!(
+        "the object `{key}` cannot be read: {reason}"
     )))
 }

@@ -15,11 +15,11 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, TopicId};
 use millrace_net::task_watch::{Work, named};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{self, ClusterTopic, LeaderRecovery};
 use millrace_runtime::{random, sleep};
 use millrace_tier::{
-    Authority, Bucket, Claim, Head, KnownState, Owner, Priority, ReadCache, Seek, TierError,
+    Bucket, ChangeAuthor, Claim, Head, KnownState, Owner, Priority, ReadCache, Seek, TierError,
     Writer, find, keys, load_index, rebuild_head,
 };
 
@@ -47,11 +47,11 @@ fn needs_recovery(topic: &ClusterTopic, state: &cluster::Partition) -> bool {
 pub(in crate::shard) fn check_recovered(
     topic: &ClusterTopic,
     state: &cluster::Partition,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     match needs_recovery(topic, state) {
         true => {
             let message = "the partition's leader is recovering its log from the remote store";
-            Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+            Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
         }
         false => Ok(()),
     }
@@ -216,13 +216,13 @@ pub(super) async fn rebuild(
     owner: Owner,
     known: &KnownState,
 ) -> Result<Option<Head>, TierError> {
-    let authority = Authority {
+    let author = ChangeAuthor {
         log: partition.id(),
         owner,
         nonce: random(),
         now: clock::timestamp(),
     };
-    let head = Box::pin(rebuild_head(bucket, authority, known)).await?;
+    let head = Box::pin(rebuild_head(bucket, author, known)).await?;
     if let Some(head) = &head {
         millrace_log::warn!(partition = partition.name(), end = %head.tiered_end, "rebuilt the list of objects in remote storage");
     }

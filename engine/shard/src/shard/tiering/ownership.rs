@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use millrace_macros::boxed;
 use millrace_model::TopicId;
-use millrace_replication::cluster::Founding;
+use millrace_replication::cluster::FoundingId;
 use millrace_runtime::{elapsed, now, random};
 use millrace_tier::{Bucket, BucketError, Condition, Owner, Priority, keys};
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::TopicRecord;
 use super::document::{self, Document, StoreError};
-use crate::notice::Notice;
+use crate::notice::Notify;
 use crate::shard::Shard;
 
 /// How long a successful check of the owner is reused. Fencing does not depend on it, because
@@ -48,7 +48,7 @@ pub(in crate::shard) struct Ownership {
     store: SharedCheck<StoreRecord>,
     /// Whether `store` has existed. If it disappears, it is not created again.
     has_seen_store: Cell<bool>,
-    refusal: RefCell<Option<String>>,
+    rejection: RefCell<Option<String>>,
     backup_failure: RefCell<Option<String>>,
     pub(super) descriptors: RefCell<BTreeMap<TopicId, Rc<SharedCheck<TopicRecord>>>>,
 }
@@ -57,13 +57,13 @@ impl Shard {
     /// Returns the cluster's own store, or an error that names the missing setting.
     pub fn require_bucket(&self) -> Result<Rc<dyn Bucket>, StoreError> {
         let missing = || format!("remote.storage.url is not set on broker {}", self.broker());
-        self.bucket().ok_or_else(|| StoreError::Refused(missing()))
+        self.bucket().ok_or_else(|| StoreError::Rejected(missing()))
     }
 
     /// Returns the cluster's founding ID.
-    pub fn founding(&self) -> Result<Founding, StoreError> {
-        let founding = self.metadata.cluster().founding();
-        founding
+    pub fn founding_id(&self) -> Result<FoundingId, StoreError> {
+        let founding_id = self.metadata.cluster().founding_id();
+        founding_id
             .ok_or_else(|| StoreError::Unavailable("the cluster has no founding ID yet".to_owned()))
     }
 
@@ -82,7 +82,7 @@ impl Shard {
     /// Returns this cluster's identity in a store that it owns.
     pub fn owner_in(&self, store: &StoreRecord) -> Result<Owner, StoreError> {
         Ok(Owner {
-            founding: self.founding()?.to_bytes(),
+            founding: self.founding_id()?.to_bytes(),
             generation: store.generation,
         })
     }
@@ -92,18 +92,18 @@ impl Shard {
     #[boxed]
     pub async fn verify_store(&self) -> Result<StoreRecord, StoreError> {
         let verified = Box::pin(self.read_own_store()).await;
-        let refusal = match &verified {
+        let rejection = match &verified {
             Ok(_) => None,
-            Err(StoreError::Refused(why)) => Some(why.clone()),
+            Err(StoreError::Rejected(reason)) => Some(reason.clone()),
             Err(StoreError::Unavailable(_)) => return verified,
         };
-        self.ownership.refusal.replace(refusal);
+        self.ownership.rejection.replace(rejection);
         verified
     }
 
-    /// Returns why this shard's last check refused the store.
-    pub fn store_refusal(&self) -> Option<String> {
-        self.ownership.refusal.borrow().clone()
+    /// Returns why this shard's last check rejected the store.
+    pub fn store_rejection(&self) -> Option<String> {
+        self.ownership.rejection.borrow().clone()
     }
 
     /// Returns why snapshots or purges currently fail. Only shard 0 knows.
@@ -125,7 +125,7 @@ impl Shard {
     }
 
     async fn read_own_store(&self) -> Result<StoreRecord, StoreError> {
-        let (bucket, founding) = (self.require_bucket()?, self.founding()?.to_string());
+        let (bucket, founding_id) = (self.require_bucket()?, self.founding_id()?.to_string());
         let mut stored = document::read(&*bucket, keys::STORE).await?;
         if stored.is_none() {
             let directories = bucket.list("").await?.directories;
@@ -135,7 +135,7 @@ impl Shard {
                     .any(|it| it == keys::TOPICS || it == "cluster");
             let create = |stored: Option<&StoreRecord>| {
                 Ok((stored.is_none() && !is_used).then(|| StoreRecord {
-                    founding: founding.clone(),
+                    founding: founding_id.clone(),
                     cluster_id: self.cluster_id().to_owned(),
                     generation: 1,
                     restoring: None,
@@ -145,17 +145,17 @@ impl Shard {
             stored = document::update(&*bucket, keys::STORE, create).await?;
         }
         let Some(mut store) = stored else {
-            let why =
+            let reason =
                 "the store has been used, but the object `store` that names its owner is missing";
-            return Err(StoreError::Refused(why.to_owned()));
+            return Err(StoreError::Rejected(reason.to_owned()));
         };
         self.ownership.has_seen_store.set(true);
-        let former = self.metadata.cluster().former_foundings();
+        let former = self.metadata.cluster().former_founding_ids();
         if former.iter().any(|it| it.to_string() == store.founding) {
-            store = succeed(&*bucket, store, &founding).await?;
+            store = succeed(&*bucket, store, &founding_id).await?;
         }
-        if store.founding != founding {
-            return Err(StoreError::Refused(format!(
+        if store.founding != founding_id {
+            return Err(StoreError::Rejected(format!(
                 "the store belongs to another cluster (ID {}, founding ID {}); use another prefix in \
                  remote.storage.url, or restore that cluster with `millctl storage restore-cluster`",
                 store.cluster_id.escape_debug(),
@@ -170,10 +170,10 @@ impl Shard {
 async fn succeed(
     bucket: &dyn Bucket,
     former: StoreRecord,
-    founding: &str,
+    founding_id: &str,
 ) -> Result<StoreRecord, StoreError> {
     let next = StoreRecord {
-        founding: founding.to_owned(),
+        founding: founding_id.to_owned(),
         generation: former.generation.saturating_add(1),
         ..former.clone()
     };
@@ -212,7 +212,7 @@ async fn copy_snapshots(bucket: &dyn Bucket, from: u64, to: u64) -> Result<(), B
 pub(super) struct SharedCheck<T> {
     last: RefCell<Option<(Result<T, StoreError>, Instant)>>,
     is_running: Cell<bool>,
-    finished: Notice,
+    finished: Notify,
 }
 
 impl<T> Default for SharedCheck<T> {
@@ -220,7 +220,7 @@ impl<T> Default for SharedCheck<T> {
         Self {
             last: RefCell::new(None),
             is_running: Cell::new(false),
-            finished: Notice::default(),
+            finished: Notify::default(),
         }
     }
 }

@@ -73,7 +73,7 @@ impl GroupConsumer {
     fn number_of(&mut self, topic: &str, partition: PartitionId) -> Result<usize, ClientError> {
         self.reader.mark_processed();
         self.reader.number_of(topic, partition).ok_or_else(|| {
-            ClientError::refused(
+            ClientError::rejected(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("this member does not read partition {partition} of {topic}"),
             )

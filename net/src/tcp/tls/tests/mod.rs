@@ -124,8 +124,8 @@ impl Pair {
         let (mut rope, mut read, mut written) = (Rope::default(), Vec::new(), 0);
         let (mut rng, mut rest) = (fastrand::Rng::with_seed(plain.len() as u64), plain.clone());
         while !rest.is_empty() {
-            let most = if rng.bool() { 100 } else { 40_000 };
-            rope.push(rest.split_to(rng.usize(1..most).min(rest.len())));
+            let max = if rng.bool() { 100 } else { 40_000 };
+            rope.push(rest.split_to(rng.usize(1..max).min(rest.len())));
         }
         while !rope.is_empty() {
             let before = allocated_bytes();
@@ -212,8 +212,8 @@ fn connections_share_buffers_and_change_threads_within_a_record() {
     while !connections.is_empty() {
         let at = rng.usize(..connections.len());
         let (pair, records, plain, read) = &mut connections[at];
-        let most = if rng.bool() { 100 } else { 100_000 };
-        let part = records.split_to(rng.usize(1..most).min(records.len()));
+        let max = if rng.bool() { 100 } else { 100_000 };
+        let part = records.split_to(rng.usize(1..max).min(records.len()));
         let len = rng.usize(100..40_000);
         match rng.u8(..4) {
             0 => std::thread::scope(|scope| drop(scope.spawn(|| pair.deliver(&part, read, len)))),

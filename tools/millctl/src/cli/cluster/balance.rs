@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use millrace_client::Client;
 use millrace_latency::balance::{BalanceDocument, DirectoryMoveEntry, PlanDocument};
-use millrace_latency::words::size;
+use millrace_latency::display::size;
 use serde::Serialize;
 
 use super::super::connect::failure;
@@ -50,7 +50,7 @@ pub(super) async fn preview(client: &Client, output: &Output) -> Result<(), Fail
                     plan = plan.or(report.plan);
                     directory_moves.extend(report.directory_move);
                 }
-                Err(why) => notes.push(format!("broker {id} is not included: {why}")),
+                Err(reason) => notes.push(format!("broker {id} is not included: {reason}")),
             }
         }
         if let Some(mut plan) = plan {

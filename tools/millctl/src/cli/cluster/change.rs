@@ -14,7 +14,7 @@ use super::super::output::{Output, note};
 use super::super::topic::{find, log_of};
 
 /// Polling interval while replicas are moving.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Decommission {
@@ -67,7 +67,7 @@ pub(super) async fn decommission(
             );
             return Err(Failure::new(Exit::Other, message));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         left = held_by(client, broker).await?;
     }
     let emptied = DrainStatus {
@@ -140,8 +140,8 @@ pub(super) async fn reassign(
     let topic = find(client, &options.topic).await?;
     let log = log_of(&topic, options.partition)?;
     let replicas: Vec<BrokerId> = options.replicas.iter().copied().map(BrokerId).collect();
-    let wanted = (!options.cancel).then_some(replicas);
-    let result = client.reassign(log, wanted).await;
+    let requested = (!options.cancel).then_some(replicas);
+    let result = client.reassign(log, requested).await;
     result.map_err(|error| failure(&error))?;
     // The broker pins the topic by itself only if the number of replicas stays the same.
     if !options.cancel

@@ -25,10 +25,10 @@ pub(super) struct CopySummary {
 
 /// Fetches the state of each broker's metadata. Returns an empty list if the broker's version does
 /// not support this.
-pub(super) async fn look(client: &Client) -> Vec<MetadataCopy> {
+pub(super) async fn fetch_states(client: &Client) -> Vec<MetadataCopy> {
     let mut copies = Vec::new();
-    for look in 0..MAX_CHECKS {
-        if look > 0 {
+    for check in 0..MAX_CHECKS {
+        if check > 0 {
             tokio::time::sleep(PAUSE).await;
         }
         copies = client.compare_metadata().await.unwrap_or_default();
@@ -131,9 +131,9 @@ mod tests {
 
     use super::*;
 
-    fn copy(broker: u32, founding: &str, applied: u64, fingerprint: u64) -> MetadataCopy {
+    fn copy(broker: u32, founding_id: &str, applied: u64, fingerprint: u64) -> MetadataCopy {
         let state = CopyState {
-            founding: (!founding.is_empty()).then(|| founding.to_owned()),
+            founding: (!founding_id.is_empty()).then(|| founding_id.to_owned()),
             applied,
             fingerprint,
             topics: broker,

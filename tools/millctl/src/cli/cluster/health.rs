@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use millrace_client::{Client, ClientError};
 use millrace_console::health::{
-    Coverage, Facts, Finding, Level, LongTransactions, Member, Subject,
+    ClusterSnapshot, Coverage, Finding, Level, LongTransactions, Member, Subject,
 };
 use millrace_latency::{HeldBackDocument, SingleReplicas};
 use millrace_model::{BrokerId, ErrorCode};
@@ -22,7 +22,7 @@ use super::describe::Partitions;
 use super::{copies, listed};
 
 /// Timeout for a broker's report on its logs.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize)]
 struct Health {
@@ -41,7 +41,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
     let found = found.map_err(|error| failure(&error))?;
     // A failover is to be reported, not awaited.
     let client = &client.with_retry_timeout(Duration::ZERO);
-    let metadata = copies::look(client).await;
+    let metadata = copies::fetch_states(client).await;
     let (facts, transactions) = tokio::join!(facts(client, &found), transactions(client, &found));
     let mut findings = facts.findings();
     findings.extend(transactions);
@@ -92,14 +92,14 @@ fn texts(findings: &[Finding], levels: &[Level]) -> Vec<String> {
     selected.map(text).collect()
 }
 
-async fn facts(client: &Client, found: &ClusterDescription) -> Facts {
+async fn facts(client: &Client, found: &ClusterDescription) -> ClusterSnapshot {
     let voters = found.quorum.iter().filter(|it| it.votes);
     let members = found.brokers.iter().map(|it| Member {
         id: it.info.id,
         mode: it.mode,
         replicas: it.replicas,
     });
-    Facts {
+    ClusterSnapshot {
         responder: found.broker,
         controller: found.controller,
         voters: voters.map(|it| it.broker).collect(),
@@ -143,14 +143,14 @@ async fn reports<T: DeserializeOwned>(
             requests.spawn(async move {
                 (
                     id,
-                    timeout(ANSWER_TIMEOUT, client.observe_at(id, path)).await,
+                    timeout(RESPONSE_TIMEOUT, client.observe_at(id, path)).await,
                 )
             });
         }
     }
     let late = ClientError::TimedOut {
         what: "the request",
-        after: ANSWER_TIMEOUT,
+        after: RESPONSE_TIMEOUT,
     };
     let responses = requests.join_all().await.into_iter();
     responses
@@ -213,14 +213,14 @@ mod tests {
 
     #[test]
     fn only_an_older_broker_may_lack_a_report() {
-        let refused = |code| {
+        let rejected = |code| {
             parse::<u8>(Err(ClientError::Broker {
                 code,
                 message: String::new(),
             }))
         };
-        assert_eq!(refused(ErrorCode::InvalidRequest), None);
-        assert!(matches!(refused(ErrorCode::RequestTimedOut), Some(Err(_))));
+        assert_eq!(rejected(ErrorCode::InvalidRequest), None);
+        assert!(matches!(rejected(ErrorCode::RequestTimedOut), Some(Err(_))));
         assert!(matches!(
             parse::<u8>(Err(ClientError::Closed)),
             Some(Err(_))

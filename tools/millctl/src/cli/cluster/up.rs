@@ -81,7 +81,8 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
         true => Ports::Usual,
         false => Ports::Free,
     };
-    let cluster = LocalCluster::open_or_make(&up.dir, up.nodes, &up.racks, ports).map_err(other)?;
+    let cluster =
+        LocalCluster::open_or_create(&up.dir, up.nodes, &up.racks, ports).map_err(other)?;
     let bin = find_installed().map_err(other)?;
     let mut nodes = Nodes(Vec::new());
     let mut brokers = Vec::new();

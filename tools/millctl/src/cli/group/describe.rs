@@ -104,18 +104,19 @@ pub(super) async fn run(
 async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failure> {
     let committed = offsets::committed(client, &group.group).await?;
     let readers = readers(&group.members);
-    let places: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys()).collect();
-    let topics = offsets::topics(client, places.iter().map(|(topic, _)| topic.as_str())).await?;
-    let mut rows = Vec::with_capacity(places.len());
-    for place in places {
-        let ends = offsets::ends(client, &topics, place).await?;
-        let committed = committed.get(place).map(|offset| offset.0);
+    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys()).collect();
+    let topics =
+        offsets::topics(client, partitions.iter().map(|(topic, _)| topic.as_str())).await?;
+    let mut rows = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let ends = offsets::ends(client, &topics, partition).await?;
+        let committed = committed.get(partition).map(|offset| offset.0);
         let high_watermark = ends.map(|ends| ends.high_watermark.0);
         let lag = high_watermark.zip(committed);
-        let reader = readers.get(place);
+        let reader = readers.get(partition);
         rows.push(Row {
-            topic: place.0.clone(),
-            partition: place.1,
+            topic: partition.0.clone(),
+            partition: partition.1,
             committed,
             high_watermark,
             lag: lag.map(|(end, committed)| end.saturating_sub(committed)),
@@ -138,7 +139,11 @@ fn readers(members: &[DescribedMember]) -> BTreeMap<TopicPartition, &DescribedMe
     };
     members
         .iter()
-        .flat_map(|member| places(member).into_iter().map(move |place| (place, member)))
+        .flat_map(|member| {
+            places(member)
+                .into_iter()
+                .map(move |partition| (partition, member))
+        })
         .collect()
 }
 

@@ -133,27 +133,27 @@ async fn run_delete_offsets(
 
     let group = &delete.group;
     let committed = offsets::committed(client, group).await?;
-    let mut wanted: BTreeMap<String, Vec<u32>> = BTreeMap::new();
+    let mut requested: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for (topic, partition) in committed.keys() {
         if delete
             .topics
             .iter()
             .any(|scope| scope.has(topic, *partition))
         {
-            wanted.entry(topic.clone()).or_default().push(*partition);
+            requested.entry(topic.clone()).or_default().push(*partition);
         }
     }
     let untouched = delete
         .topics
         .iter()
-        .find(|scope| !wanted.contains_key(&scope.topic));
+        .find(|scope| !requested.contains_key(&scope.topic));
     if let Some(scope) = untouched {
         return Err(Failure::not_found(format!(
             "group '{group}' has no committed offsets for {scope}; `millctl group describe \
              {group}` shows its offsets"
         )));
     }
-    let rows: Vec<Forgotten> = wanted
+    let rows: Vec<Forgotten> = requested
         .iter()
         .flat_map(|(topic, partitions)| {
             let of_topic = partitions.iter();
@@ -163,18 +163,18 @@ async fn run_delete_offsets(
             })
         })
         .collect();
-    let partitions = wanted
+    let partitions = requested
         .into_iter()
         .map(|(topic, partitions)| TopicPartitions { topic, partitions })
         .collect();
     let codes = client.delete_group_offsets(group, partitions).await;
     let codes = codes.map_err(|error| failure(&error))?;
-    let refused = rows
+    let rejected = rows
         .iter()
         .zip(&codes)
         .filter(|(_, code)| **code != ErrorCode::None);
     all_done(
-        refused.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
+        rejected.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
         "forgotten",
     )?;
     output.result(&rows, |rows| {
@@ -185,17 +185,17 @@ async fn run_delete_offsets(
 
 /// Fails with a list of the rejected partitions, if there are any.
 fn all_done<'a>(
-    refused: impl Iterator<Item = (&'a str, u32, ErrorCode)>,
+    rejected: impl Iterator<Item = (&'a str, u32, ErrorCode)>,
     done: &str,
 ) -> Result<(), Failure> {
-    let lines: Vec<_> = refused
+    let lines: Vec<_> = rejected
         .map(|(topic, partition, code)| format!("partition {partition} of {topic}: {code}"))
         .collect();
     if lines.is_empty() {
         return Ok(());
     }
     let message = format!("not all offsets were {done}: {}", lines.join(", "));
-    Err(Failure::new(Exit::Refused, message))
+    Err(Failure::new(Exit::Rejected, message))
 }
 
 /// Formats a table with these headings.

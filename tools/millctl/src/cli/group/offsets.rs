@@ -23,7 +23,7 @@ pub(super) async fn committed(
         let code = ErrorCode::from_i16(offset.code);
         if code != ErrorCode::None {
             return Err(Failure::new(
-                Exit::Refused,
+                Exit::Rejected,
                 format!(
                     "cannot fetch the committed offset of partition {} of {}: {code}",
                     offset.partition, offset.topic

@@ -76,20 +76,28 @@ struct Row {
 }
 
 pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Result<(), Failure> {
-    refuse_active(client, &reset.group).await?;
+    reject_active(client, &reset.group).await?;
     let committed = offsets::committed(client, &reset.group).await?;
-    let places = places(client, reset, &committed).await?;
-    let mut rows = Vec::with_capacity(places.0.len());
-    for place in places.0 {
-        let ends = offsets::ends(client, &places.1, &place).await?;
+    let partitions = selected_partitions(client, reset, &committed).await?;
+    let mut rows = Vec::with_capacity(partitions.0.len());
+    for partition in partitions.0 {
+        let ends = offsets::ends(client, &partitions.1, &partition).await?;
         let Some(ends) = ends else {
-            return Err(unknown_topic(&place.0));
+            return Err(unknown_topic(&partition.0));
         };
-        let old = committed.get(&place).copied();
-        let new = target(client, &reset.to, &places.1[&place.0], ends, old, &place).await?;
+        let old = committed.get(&partition).copied();
+        let new = target(
+            client,
+            &reset.to,
+            &partitions.1[&partition.0],
+            ends,
+            old,
+            &partition,
+        )
+        .await?;
         rows.push(Row {
-            topic: place.0,
-            partition: place.1,
+            topic: partition.0,
+            partition: partition.1,
             committed: old.map(|offset| offset.0),
             new: new.0,
         });
@@ -116,11 +124,11 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
 }
 
 /// Fails if the group has members. A nonexistent group is accepted, and the commit creates it.
-async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
+async fn reject_active(client: &Client, group: &str) -> Result<(), Failure> {
     match client.describe_group(group).await {
         Ok(described) if described.state == EMPTY => Ok(()),
         Ok(described) => Err(Failure::new(
-            Exit::Refused,
+            Exit::Rejected,
             format!(
                 "group '{group}' is {} with {} members; stop them first (`millctl group describe \
                  {group} --members` lists them)",
@@ -134,7 +142,7 @@ async fn refuse_active(client: &Client, group: &str) -> Result<(), Failure> {
 }
 
 /// Returns the selected partitions and their topics.
-async fn places(
+async fn selected_partitions(
     client: &Client,
     reset: &Reset,
     committed: &BTreeMap<TopicPartition, Offset>,
@@ -151,24 +159,24 @@ async fn places(
             let topic = topics.get(topic);
             topic.is_some_and(|topic| *partition < topic.partitions())
         };
-        let places = committed.keys().filter(exists).cloned().collect();
-        return Ok((places, topics));
+        let partitions = committed.keys().filter(exists).cloned().collect();
+        return Ok((partitions, topics));
     }
     let names = reset.which.topics.iter().map(|scope| scope.topic.as_str());
     let topics = offsets::topics(client, names).await?;
-    let mut places = Vec::new();
+    let mut partitions = Vec::new();
     for scope in &reset.which.topics {
         let topic = topics.get(&scope.topic);
         let topic = topic.ok_or_else(|| unknown_topic(&scope.topic))?;
         let all = || (0..topic.partitions()).collect();
         for partition in scope.partitions.clone().unwrap_or_else(all) {
             crate::cli::topic::log_of(topic, partition)?;
-            places.push((scope.topic.clone(), partition));
+            partitions.push((scope.topic.clone(), partition));
         }
     }
-    places.sort_unstable();
-    places.dedup();
-    Ok((places, topics))
+    partitions.sort_unstable();
+    partitions.dedup();
+    Ok((partitions, topics))
 }
 
 /// Returns a partition's new offset, clamped to its log start offset and high watermark.
@@ -219,12 +227,12 @@ async fn commit(client: &Client, group: &str, rows: &[Row]) -> Result<(), Failur
     let offsets = rows.iter().map(offset).collect();
     let codes = client.reset_group_offsets(group, offsets).await;
     let codes = codes.map_err(|error| failure(&error))?;
-    let refused = rows
+    let rejected = rows
         .iter()
         .zip(&codes)
         .filter(|(_, code)| **code != ErrorCode::None);
     all_done(
-        refused.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
+        rejected.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
         "reset",
     )
 }

@@ -1,8 +1,8 @@
 //! The text of the mirror commands.
 
 use millrace_console::mirror::{AccessChanges, GroupCopy, MirrorPlan, MirrorStatus, TopicStatus};
-use millrace_console::sentences::counted;
-use millrace_latency::words::{age, size};
+use millrace_console::summaries::counted;
+use millrace_latency::display::{age, size};
 
 use super::waits::TopicVerification;
 use crate::cli::group::headed;

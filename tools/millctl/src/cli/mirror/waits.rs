@@ -56,7 +56,7 @@ impl Mirror<'_> {
         let (started_at, mut noted_at) = (Instant::now(), Instant::now());
         let mut unchanged: Option<(u64, Instant)> = None;
         // Only an attempt to seal finds the problems of groups.
-        let mut sealing_obstacle: Option<String> = None;
+        let mut sealing_blocker: Option<String> = None;
         loop {
             let seal_at = unchanged
                 .filter(|(_, since)| since.elapsed() >= still)
@@ -82,21 +82,21 @@ impl Mirror<'_> {
                 _ => Some((ends, Instant::now())),
             };
             if seal_at.is_some() {
-                sealing_obstacle.clone_from(&promotion.waiting);
+                sealing_blocker.clone_from(&promotion.waiting);
             }
-            let why = promotion
+            let reason = promotion
                 .waiting
-                .or_else(|| sealing_obstacle.clone())
+                .or_else(|| sealing_blocker.clone())
                 .unwrap_or("the source must stay still".to_owned());
             if started_at.elapsed() > wait {
                 let name = &self.target.name;
                 let message = format!(
-                    "the topics are not promoted: {why}; they keep draining until you repeat the command or run `millctl mirror resume {name}`"
+                    "the topics are not promoted: {reason}; they keep draining until you repeat the command or run `millctl mirror resume {name}`"
                 );
                 return Err(Failure::new(Exit::Other, message));
             }
             if noted_at.elapsed() > Duration::from_secs(5) {
-                note(&format!("waiting: {why}"));
+                note(&format!("waiting: {reason}"));
                 noted_at = Instant::now();
             }
             sleep(INTERVAL).await;
@@ -147,8 +147,8 @@ impl Mirror<'_> {
         loop {
             let copies: Vec<GroupCopy> =
                 self.send(MirrorAction::SyncGroups(groups.clone())).await?;
-            let obstacle = copies.iter().find_map(|it| {
-                let why = match &it.failure {
+            let blocker = copies.iter().find_map(|it| {
+                let reason = match &it.failure {
                     Some(failure) => failure.clone(),
                     None if it.is_active_at_source => "it has members at the source".to_owned(),
                     None if it.behind > 0 => format!(
@@ -159,11 +159,11 @@ impl Mirror<'_> {
                     None => return None,
                 };
                 Some(format!(
-                    "the offsets of group {:?} are not exact: {why}",
+                    "the offsets of group {:?} are not exact: {reason}",
                     it.group
                 ))
             });
-            match obstacle {
+            match blocker {
                 None => {
                     output.result(&copies, |it| report::groups(it))?;
                     let message = "some offsets differ from the source's; if the group has not moved yet, delete it in this cluster and repeat the command";
@@ -172,8 +172,8 @@ impl Mirror<'_> {
                         false => Err(Failure::new(Exit::Other, message)),
                     };
                 }
-                Some(why) if started_at.elapsed() > wait => {
-                    return Err(Failure::new(Exit::Other, why));
+                Some(reason) if started_at.elapsed() > wait => {
+                    return Err(Failure::new(Exit::Other, reason));
                 }
                 Some(_) => sleep(INTERVAL).await,
             }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::directories::{LogDirectory, Logs};
-use super::look;
+use super::inspect;
 
 /// Maximum number of characters of a value in text output.
 const SHOWN_VALUE_LEN: usize = 60;
@@ -33,7 +33,7 @@ pub(super) fn run(logs: &Logs, records: bool, output: &Output) -> Result<(), Fai
                 None => format!("log {}", log.id),
             });
         }
-        look(log, |file, found| dump.visit(log, file, &found))?;
+        inspect(log, |file, found| dump.visit(log, file, &found))?;
         if let Some(error) = dump.error.take() {
             return Err(error);
         }

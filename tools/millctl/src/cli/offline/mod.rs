@@ -4,8 +4,8 @@ pub(super) mod directories;
 mod dump;
 mod files;
 mod names;
+mod overlay;
 pub(super) mod recover;
-mod rehearsal;
 mod repair;
 mod set_aside;
 mod verify;
@@ -88,8 +88,8 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
 }
 
 /// Scans one log, calling `visit` with the file name and each item found.
-fn look(log: &LogDirectory, visit: impl FnMut(&str, Finding)) -> Result<Summary, Failure> {
-    block_on(read_only::look(
+fn inspect(log: &LogDirectory, visit: impl FnMut(&str, Finding)) -> Result<Summary, Failure> {
+    block_on(read_only::inspect(
         &Files::read_only(),
         &log.path,
         log.id,

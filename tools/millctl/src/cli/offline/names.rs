@@ -9,7 +9,7 @@ use millrace_replication::cluster::Cluster;
 
 use super::super::exit::{Exit, Failure};
 use super::block_on;
-use super::rehearsal::OverlayDisk;
+use super::overlay::OverlayDisk;
 
 /// The metadata's location in a data directory.
 pub(super) const METADATA_DIR: &str = "metadata";

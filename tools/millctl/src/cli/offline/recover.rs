@@ -11,7 +11,7 @@ use millrace_controller::{DiskMetadataLog, MetadataLog as _, QUORUM_DIR, random_
 use millrace_model::{BrokerId, ClusterId, LeaderEpoch, TopicId};
 use millrace_replication::Override;
 use millrace_replication::cluster::{
-    Cluster, Command, FEATURE_LEVELS, FOUNDING_LEVEL, Founding, NewTopic, Registration,
+    Cluster, Command, FEATURE_LEVELS, FOUNDING_LEVEL, FoundingId, NewTopic, Registration,
 };
 use millrace_replication::quorum::{
     HardState, LogTail, Membership, Snapshot, SnapshotMeta, SnapshotWrite, Term, Write, WriteId,
@@ -28,7 +28,7 @@ use super::directories::{
 use super::files::Files;
 use super::names::{METADATA_DIR, read_metadata};
 use super::repair::now;
-use super::{block_on, look};
+use super::{block_on, inspect};
 
 /// The first layout version in which logs may depend on an object store.
 const TIERED_LAYOUT: u32 = 6;
@@ -156,7 +156,7 @@ fn recover(
     if !report.has_metadata && report.adopted.is_empty() {
         return Err("all topics have evicted records; restore the cluster from the object store into another directory".into());
     }
-    cluster.refound(broker, Founding::by(random_incarnation()?))?;
+    cluster.refound(broker, FoundingId::by(random_incarnation()?))?;
     if options.yes {
         install(&options.data_dir, broker, &cluster)?;
     }
@@ -235,7 +235,7 @@ fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
     for log in logs {
         summary.partitions = summary.partitions.max(log.id.partition.0 as usize + 1);
         let (mut start, mut first) = (None, None);
-        let scanned = look(log, |_, found| match found {
+        let scanned = inspect(log, |_, found| match found {
             Finding::Start { log_start, .. } => start = Some(log_start),
             Finding::Segment { base, .. } => first = first.or(Some(base)),
             Finding::Item {

@@ -19,8 +19,8 @@ use super::super::output::{Output, table};
 use super::super::time::utc;
 use super::directories::{LogDirectory, Logs};
 use super::files::Files;
-use super::look;
-use super::rehearsal::OverlayDisk;
+use super::inspect;
+use super::overlay::OverlayDisk;
 
 /// The method of repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub(super) fn run(
 /// Repairs a log, or does a dry run if `remedy` is `None`. Returns `None` if the log is undamaged.
 fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
-    look(log, |file, found| {
+    inspect(log, |file, found| {
         if let (Finding::Problem { .. }, Some(base)) = (found, base_of_segment(file))
             && !suspects.contains(&base)
         {
@@ -297,12 +297,12 @@ mod tests {
 
     fn end(log: &LogDirectory) -> u64 {
         let mut end = 0;
-        let look = look(log, |_, found| {
+        let check = inspect(log, |_, found| {
             if let Finding::End { next, .. } = found {
                 end = next.0;
             }
         });
-        assert_eq!(look.unwrap().problems, 0);
+        assert_eq!(check.unwrap().problems, 0);
         end
     }
 

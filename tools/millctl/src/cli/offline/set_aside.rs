@@ -15,7 +15,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::directories::{LogDirectory, Logs, metadata_directory};
 use super::dump::record_json;
-use super::look;
+use super::inspect;
 use super::names::read_metadata;
 use super::recover::identity;
 
@@ -133,7 +133,7 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
     let (mut out, seed) = (BufWriter::new(io::stdout()), entry.log.id.checksum_seed());
     let Some(aside) = &entry.file else {
         let mut result = Ok(());
-        let summary = look(entry.log, |name, found| {
+        let summary = inspect(entry.log, |name, found| {
             if let Finding::Item {
                 position,
                 item: Item::Frame(_),

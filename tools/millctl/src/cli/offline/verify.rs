@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::super::exit::{Exit, Failure};
 use super::super::output::{Output, table};
 use super::directories::{LogDirectory, Logs};
-use super::look;
+use super::inspect;
 
 #[derive(Debug, Serialize)]
 struct Verified {
@@ -63,7 +63,7 @@ pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
 
 fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
     let (mut problems, mut torn_tail, mut next_offset) = (Vec::new(), false, 0);
-    let summary = look(log, |file, found| match found {
+    let summary = inspect(log, |file, found| match found {
         Finding::Problem { position, reason } => {
             problems.push(Problem {
                 file: file.to_owned(),

@@ -120,11 +120,11 @@ fn have_arrived(replicas: &[PlacementEntry], options: &Move) -> Result<bool, Fai
     let is_target = |path: &String| Path::new(path) == Path::new(&options.to);
     let mut resting = replicas.iter().filter(|it| it.moving_to.is_none());
     if let Some(it) = resting.find(|it| !it.directory.as_ref().is_some_and(is_target)) {
-        let why = it
+        let reason = it
             .failure
             .as_deref()
             .unwrap_or("the move was cancelled, or the broker restarted");
-        let message = format!("{}-{} did not move: {why}", options.topic, it.partition);
+        let message = format!("{}-{} did not move: {reason}", options.topic, it.partition);
         return Err(Failure::new(Exit::Other, message));
     }
     Ok(replicas.iter().all(|it| it.moving_to.is_none()))

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use millrace_client::Client;
 use millrace_doctor::MissingBroker;
+use millrace_latency::display::{age, size, visible};
 use millrace_latency::storage::{
     BacklogEntry, DirectoryEntry, MoveEntry, PATH, StorageDocument, StoreEntry,
 };
-use millrace_latency::words::{age, size, visible};
 use serde::Serialize;
 
 use crate::cli::connect::failure;
@@ -47,7 +47,10 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
                     .extend(problems.map(|it| format!("broker {broker}: {it}")));
                 status.brokers.push(report);
             }
-            Err(why) => status.missing.push(MissingBroker { broker, why }),
+            Err(reason) => status.missing.push(MissingBroker {
+                broker,
+                why: reason,
+            }),
         }
     }
     output.result(&status, Status::text)?;
@@ -142,7 +145,7 @@ fn directory(it: &DirectoryEntry) -> Cells {
 
 fn moving(it: &MoveEntry) -> Cells {
     let state = match (&it.failure, it.remaining_bytes) {
-        (Some(why), _) => format!("failed: {why}"),
+        (Some(reason), _) => format!("failed: {reason}"),
         (None, Some(_)) => "copying".to_owned(),
         (None, None) => "queued".to_owned(),
     };

@@ -32,8 +32,8 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn add(&mut self, part: &str, made: Result<Vec<u8>, String>) {
-        match made {
+    pub(super) fn add(&mut self, part: &str, created: Result<Vec<u8>, String>) {
+        match created {
             Ok(content) => self.files.push((part.to_owned(), content)),
             Err(reason) => self.missing.push(Missing {
                 part: part.to_owned(),

@@ -223,7 +223,7 @@ mod tests {
             Err("no".to_owned())
         );
         let hung = shell("exec sleep 600", Duration::from_millis(20));
-        assert!(hung.is_err_and(|why| why.contains("timed out")));
+        assert!(hung.is_err_and(|reason| reason.contains("timed out")));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use view::View;
 const PATH: &str = "/hist?format=json&per=shard";
 
 /// A broker that does not respond within this time is considered unreachable.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Show live activity for each core of the cluster. Press `q` to quit.
 #[derive(Debug, Args)]
@@ -57,7 +57,7 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
     let interrupt = Interrupt::listen();
     let mut sampler = Sampler::default();
     loop {
-        let shown = match sampler.look(broker, top.scope).await {
+        let shown = match sampler.sample(broker, top.scope).await {
             Ok(Some(view)) => view.text(screen.width()),
             Ok(None) => "collecting statistics\n".to_owned(),
             Err(failure) => format!("the broker is unavailable: {failure}\n"),
@@ -78,9 +78,9 @@ async fn once(
     output: &Output,
 ) -> Result<(), Failure> {
     let mut sampler = Sampler::default();
-    sampler.look(broker, scope).await?;
+    sampler.sample(broker, scope).await?;
     tokio::time::sleep(interval).await;
-    let view = sampler.look(broker, scope).await?;
+    let view = sampler.sample(broker, scope).await?;
     let view = view.ok_or_else(|| Failure::new(Exit::Connection, "the broker restarted"))?;
     output.result(&view, |view| view.text(usize::MAX))
 }
@@ -94,7 +94,7 @@ struct Sampler {
 
 impl Sampler {
     /// Returns the activity since the previous sample, or `None` for the first sample.
-    async fn look(
+    async fn sample(
         &mut self,
         broker: &BrokerOptions,
         scope: Scope,
@@ -109,7 +109,12 @@ impl Sampler {
         let (mut intervals, mut ever) = (Vec::new(), Document::default());
         let mut coverage = Coverage::default();
         for (broker, reading) in readings {
-            let mut missing = |why| coverage.missing.push(MissingBroker { broker, why });
+            let mut missing = |reason| {
+                coverage.missing.push(MissingBroker {
+                    broker,
+                    why: reason,
+                })
+            };
             match reading {
                 Ok(now) => {
                     match before.get(&broker).filter(|before| now.continues(before)) {
@@ -177,5 +182,5 @@ async fn read(client: Client, broker_id: Option<u32>) -> Result<Document, Failur
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let slow = |_| Failure::new(Exit::Connection, "the request timed out");
-    timeout(ANSWER_TIMEOUT, work).await.map_err(slow)?
+    timeout(RESPONSE_TIMEOUT, work).await.map_err(slow)?
 }

@@ -7,7 +7,7 @@ mod positions;
 use std::time::Duration;
 
 use super::faults::Fault;
-use super::history::{HEAL, History, LOOK};
+use super::history::{CHECK_INTERVAL, HEAL, History};
 use super::machine::{End, Machine};
 use crate::trace::{Violation, ensure};
 use files::{Damage, Snapshot, Target};
@@ -75,14 +75,14 @@ impl History {
         self.setting.faults.borrow_mut().add(fault);
         if fault == Fault::Stop {
             let end = self.world.age() + HEAL;
-            machine.begin_to_stop(&self.world);
+            machine.begin_shutdown(&self.world);
             while machine.is_stopping() && !machine.has_stopped(&self.world, random) {
                 ensure!(
                     self.world.age() < end,
                     "broker {} does not stop",
                     machine.id
                 );
-                self.pass(LOOK)?;
+                self.pass(CHECK_INTERVAL)?;
             }
         }
         let end = if fault == Fault::PowerLoss {

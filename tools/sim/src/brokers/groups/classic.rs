@@ -49,7 +49,7 @@ impl Classic {
                 continue;
             };
             // Check the committed offsets before any member commits again.
-            let _ = self.member.look(&mut link).await;
+            let _ = self.member.check_offsets(&mut link).await;
             if self.generation < 0 && self.join(&mut link, coordinator).await.is_none() {
                 pause().await;
                 continue;
@@ -60,7 +60,7 @@ impl Classic {
                     let _ = self.member.commit(&mut link, id, generation).await;
                 }
                 if random().is_multiple_of(3) {
-                    let _ = self.member.look(&mut link).await;
+                    let _ = self.member.check_offsets(&mut link).await;
                 }
                 if self.member.goes() {
                     return;
@@ -131,7 +131,7 @@ impl Classic {
             member_id: self.id.clone(),
             protocol_type: Some("consumer".to_owned()),
             protocol_name: Some(ASSIGNOR.to_owned()),
-            assignments: self.share_out(&joined),
+            assignments: self.distribute(&joined),
             ..SyncGroupRequest::default()
         };
         let synced = link.call_within(SYNC_GROUP, request, time).await?;
@@ -165,7 +165,7 @@ impl Classic {
     }
 
     /// Computes the assignments of all members, if this member is the group leader.
-    fn share_out(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+    fn distribute(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let Self { member, id, .. } = self;
         if joined.leader != *id {
             return Vec::new();

@@ -37,14 +37,14 @@ impl Managed {
                 continue;
             };
             // Check the committed offsets before any member commits again.
-            let _ = self.member.look(&mut link).await;
+            let _ = self.member.check_offsets(&mut link).await;
             while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
                 let id = self.member.id();
                 if random().is_multiple_of(2) {
                     let _ = self.member.commit(&mut link, &id, self.epoch).await;
                 }
                 if random().is_multiple_of(3) {
-                    let _ = self.member.look(&mut link).await;
+                    let _ = self.member.check_offsets(&mut link).await;
                 }
                 if self.member.goes() {
                     return;

@@ -74,7 +74,7 @@ pub(super) struct Groups {
     offsets: RefCell<BTreeMap<Protocol, Offsets>>,
     members: RefCell<u32>,
     /// Partitions that two members owned under the same coordinator epoch.
-    doubles: RefCell<Vec<DoubleOwnership>>,
+    duplicates: RefCell<Vec<DoubleOwnership>>,
 }
 
 /// A case of two members owning the same partition.
@@ -142,8 +142,8 @@ impl Member {
     }
 
     async fn rest() {
-        let most = u64::from(HEARTBEAT_MS);
-        sleep(Duration::from_millis(most / 2 + random() % (most / 2))).await;
+        let max = u64::from(HEARTBEAT_MS);
+        sleep(Duration::from_millis(max / 2 + random() % (max / 2))).await;
     }
 
     /// Records the member's partitions, as confirmed by the coordinator of this epoch for a request
@@ -184,7 +184,7 @@ impl Groups {
                     at: now,
                     what,
                 };
-                self.doubles.borrow_mut().push(double);
+                self.duplicates.borrow_mut().push(double);
             }
         }
         claims.insert(member, claim);
@@ -194,10 +194,10 @@ impl Groups {
     /// are ignored, because a replaced coordinator may keep responding with stale state, and
     /// members may not know its successor yet.
     pub(super) fn check(&self, checker: &MetadataChecker) -> Result<(), Violation> {
-        let doubles = self.doubles.borrow();
-        let mut doubles = doubles.iter();
-        let bound =
-            doubles.find(|it| !checker.is_led_later(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
+        let duplicates = self.duplicates.borrow();
+        let mut duplicates = duplicates.iter();
+        let bound = duplicates
+            .find(|it| !checker.is_led_later(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
         bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
     }
 

@@ -109,7 +109,7 @@ impl Member {
     }
 
     /// Fetches and checks the group's committed offsets.
-    pub(super) async fn look(&self, link: &mut Link) -> Option<()> {
+    pub(super) async fn check_offsets(&self, link: &mut Link) -> Option<()> {
         let setting = &self.setting;
         let sent_at = setting.age.get();
         let request = OffsetFetchRequest {

@@ -60,7 +60,7 @@ impl NativeConsumer {
                     start,
                     high_watermark,
                     ..
-                } = opened.answer;
+                } = opened.response;
                 if start.0 <= next {
                     self.setting.note(Err(Violation(format!(
                         "a native consumer of partition {} cannot continue at {next} in \
@@ -76,15 +76,15 @@ impl NativeConsumer {
         let Opened {
             recv,
             rest,
-            answer,
+            response,
             send: _held,
         } = opened;
         self.setting
             .ledger
-            .starts(self.partition, answer.log_start.0);
+            .starts(self.partition, response.log_start.0);
         self.position.set(Position {
-            next: next.max(answer.start.0),
-            high_watermark: answer.high_watermark.0,
+            next: next.max(response.start.0),
+            high_watermark: response.high_watermark.0,
         });
         let mut reader = FrameReader::new(log.checksum_seed(), MAX_FRAME_LEN, rest);
         loop {

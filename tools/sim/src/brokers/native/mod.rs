@@ -44,7 +44,7 @@ pub(super) struct Opened<A> {
     pub(super) recv: Incoming,
     /// The bytes received after the response.
     pub(super) rest: ChunkQueue,
-    pub(super) answer: A,
+    pub(super) response: A,
 }
 
 /// A connection to a partition's leader.
@@ -78,13 +78,13 @@ impl NativeLink {
             let message = message.expect("the request can be encoded");
             send.write(&message).await.ok()?;
             send.finish();
-            let (answer, _) = read_response::<Response>(&recv, StreamKind::Control).await?;
-            Some(answer.and_then(|answer| match answer {
+            let (response, _) = read_response::<Response>(&recv, StreamKind::Control).await?;
+            Some(response.and_then(|response| match response {
                 Response::Error(error) => {
                     tracing::debug!(?request, ?error, "a request was rejected");
                     Err(ErrorCode::from_i16(error.code))
                 }
-                answer => Ok(answer),
+                response => Ok(response),
             }))
         };
         let timeout = match request {
@@ -105,12 +105,12 @@ impl NativeLink {
             let (send, recv) = self.0.open().ok()?;
             let message = encode(kind, open).expect("the request can be encoded");
             send.write(&message).await.ok()?;
-            let (answer, rest) = read_response::<A>(&recv, kind).await?;
-            Some(answer.map(|answer| Opened {
+            let (response, rest) = read_response::<A>(&recv, kind).await?;
+            Some(response.map(|response| Opened {
                 send,
                 recv,
                 rest,
-                answer,
+                response,
             }))
         };
         within(RESPONSE_TIMEOUT, opening).await
@@ -127,9 +127,9 @@ async fn read_response<A: Message>(
     loop {
         if let Some(preface) = reader.preface().expect(UNDERSTOOD) {
             if kind != StreamKind::Control && preface.kind == StreamKind::Control {
-                if let Some(refused) = reader.message::<Response>().expect(UNDERSTOOD) {
-                    let Response::Error(error) = refused else {
-                        panic!("opening a {kind:?} stream returned {refused:?}");
+                if let Some(rejected) = reader.message::<Response>().expect(UNDERSTOOD) {
+                    let Response::Error(error) = rejected else {
+                        panic!("opening a {kind:?} stream returned {rejected:?}");
                     };
                     return Some((Err(ErrorCode::from_i16(error.code)), ChunkQueue::default()));
                 }
@@ -138,8 +138,8 @@ async fn read_response<A: Message>(
                     preface.kind, kind,
                     "the response matches the kind of stream"
                 );
-                if let Some(answer) = reader.message::<A>().expect(UNDERSTOOD) {
-                    return Some((Ok(answer), reader.into_rest()));
+                if let Some(response) = reader.message::<A>().expect(UNDERSTOOD) {
+                    return Some((Ok(response), reader.into_rest()));
                 }
             }
         }

@@ -12,22 +12,22 @@ use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Response, StreamKind};
 
 use super::{Leader, NativeLink, Opened, READ_LEN};
-use crate::brokers::client::{NoAnswer, pause, within};
+use crate::brokers::client::{NoResponse, pause, within};
 use crate::brokers::ledger::RecordId;
 use crate::brokers::producer::batch_of;
-use crate::brokers::profile::LONGEST_LAG_MS;
+use crate::brokers::profile::MAX_LAG_MS;
 use crate::brokers::setting::ClientContext;
 use crate::trace::Violation;
 
 /// The maximum number of frames in flight.
-const UNDER_WAY: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 
 /// The maximum number of records in a batch.
 const RECORDS: u64 = 3;
 
 /// An upper bound on the response time on an intact connection, under any fault. A stream has no
 /// request timeout, so a stalled follower delays the response.
-const UNANSWERED: Duration = Duration::from_millis(LONGEST_LAG_MS as u64 + 20_000);
+const UNANSWERED: Duration = Duration::from_millis(MAX_LAG_MS as u64 + 20_000);
 
 /// A batch, as its first record number and its record count.
 #[derive(Clone, Copy)]
@@ -57,7 +57,9 @@ impl NativeProducer {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
                     newest = epoch;
                     let sighted = i32::try_from(epoch).unwrap_or(i32::MAX);
-                    self.setting.ledger.sighted(self.partition, sighted);
+                    self.setting
+                        .ledger
+                        .record_leader_epoch(self.partition, sighted);
                     self.produce(link, log, stamp, &mut waiting, &mut next)
                         .await;
                     pause().await;
@@ -100,7 +102,7 @@ impl NativeProducer {
         } = opened.await?.ok()?;
         let (mut acks, mut sent) = (AckReader::new(rest), 0);
         loop {
-            while sent < UNDER_WAY {
+            while sent < MAX_IN_FLIGHT {
                 if sent == waiting.len() {
                     if self.setting.is_quiet.get() {
                         break;
@@ -127,7 +129,7 @@ impl NativeProducer {
                 let read = async { Some(recv.read(READ_LEN).await) };
                 let Some(read) = within(UNANSWERED, read).await else {
                     let client_name = "a native producer";
-                    self.setting.unanswered(NoAnswer::Silence, client_name);
+                    self.setting.unanswered(NoResponse::Silence, client_name);
                     return None;
                 };
                 acks.push(read.ok()??);

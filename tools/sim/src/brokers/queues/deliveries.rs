@@ -161,10 +161,10 @@ impl Deliveries {
     /// Checks that no count was skipped and that each dead letter has a cause.
     pub(super) fn audit(&self) -> Result<(), Violation> {
         for (offset, all) in &self.by_offset {
-            let most = all.len() + self.lost_fetches;
+            let max = all.len() + self.lost_fetches;
             ensure!(
                 all.iter()
-                    .all(|it| usize::from(it.count.unsigned_abs()) <= most),
+                    .all(|it| usize::from(it.count.unsigned_abs()) <= max),
                 "offset {offset} skips a count: {all:?}"
             );
         }

@@ -8,7 +8,7 @@ use millrace_replication::cluster::Partition;
 use millrace_storage::disk::memory::Operation;
 
 use crate::brokers::faults::Fault;
-use crate::brokers::history::{History, LOOK};
+use crate::brokers::history::{CHECK_INTERVAL, History};
 use crate::brokers::nemesis::Nemesis;
 use crate::brokers::setting::TOPIC;
 use crate::trace::{Violation, ensure};
@@ -35,7 +35,7 @@ impl History {
         let successor = *successor.expect("there are three replicas");
         // First the follower that would lead next, then the leader.
         self.eject(successor, log.companion(kind))?;
-        nemesis.inflict(&self.world, Fault::Kill, self.machine(leader));
+        nemesis.inject(&self.world, Fault::Kill, self.machine(leader));
         self.await_partition("no other replica leads", |it| {
             it.leader.is_some_and(|id| id != leader)
         })?;
@@ -68,7 +68,7 @@ impl History {
             !it.in_sync.contains(&broker)
         })?;
         for _ in 0..25 {
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
             let is_back = self.first_partition().1.in_sync.contains(&broker);
             ensure!(!is_back, "broker {broker} is in sync without {log}");
         }
@@ -83,7 +83,7 @@ impl History {
         let end = self.world.age() + STEP;
         while !holds(&self.first_partition().1) {
             ensure!(self.world.age() < end, "{or}: {:?}", self.first_partition());
-            self.pass(LOOK)?;
+            self.pass(CHECK_INTERVAL)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use millrace_engine::simulated::LETTERS_COMMITTED;
 
 use super::PARTITIONS;
 use crate::brokers::faults::Fault;
-use crate::brokers::history::{HEAL, History, LOOK};
+use crate::brokers::history::{CHECK_INTERVAL, HEAL, History};
 use crate::brokers::nemesis::Nemesis;
 use crate::trace::{Violation, ensure};
 
@@ -24,7 +24,7 @@ impl History {
         self.delay_responses(PARTITIONS)?;
         let leader = self.first_partition().1.leader;
         let leader = self.machine(leader.expect("no fault has occurred"));
-        nemesis.inflict(&self.world, Fault::Kill, leader);
+        nemesis.inject(&self.world, Fault::Kill, leader);
         self.pass(Duration::from_secs(3))?;
         nemesis.end(&self.world);
         self.delay_responses(1)
@@ -36,7 +36,7 @@ impl History {
         for _ in 0..count {
             while self.world.take_fault_point_hit().is_none() {
                 ensure!(self.world.age() < end, "no dead letter is written");
-                self.pass(LOOK)?;
+                self.pass(CHECK_INTERVAL)?;
             }
         }
         self.world.set_fault_point(LETTERS_COMMITTED, None);

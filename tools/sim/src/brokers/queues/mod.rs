@@ -22,7 +22,7 @@ use millrace_runtime::simulated::{Outcome, ProcessId};
 use millrace_runtime::{sleep, wall};
 
 use super::faults::Fault;
-use super::history::{HEAL, History, LOOK, Summary};
+use super::history::{CHECK_INTERVAL, HEAL, History, Summary};
 use super::nemesis::{FIRST_WALL, Nemesis};
 use super::operator::Operator;
 use super::setting::{ClientContext, TOPIC};
@@ -138,7 +138,7 @@ impl History {
         self.setting.is_quiet.set(true);
         let end = self.world.age() + HEAL;
         self.drain(&mut nemesis, end, || {
-            let at_work = working.iter().position(|it| !it.is_there());
+            let at_work = working.iter().position(|it| !it.has_result());
             let at_work = at_work.map(|client| format!("client {client} has not finished"));
             at_work.or_else(|| queues.iter().find_map(|it| it.unfinished()))
         })?;
@@ -202,7 +202,7 @@ impl History {
     ) -> Result<(), Violation> {
         nemesis.slow_down_disks(Duration::from_millis([0, 0, 10, 40][random.usize(..4)]));
         if random.u8(..3) == 0 {
-            nemesis.strike_with(&self.world, Fault::AddedBroker);
+            nemesis.inject_into_random(&self.world, Fault::AddedBroker);
             let operator = Operator {
                 setting: self.setting.clone(),
                 leaving: None,
@@ -211,15 +211,15 @@ impl History {
         }
         if random.u8(..3) == 0 {
             self.set_ambushes(true);
-            nemesis.strike_with(&self.world, Fault::Restart);
+            nemesis.inject_into_random(&self.world, Fault::Restart);
         }
         let end = self.world.age() + CHAOS;
         while self.world.age() < end {
             let next = Duration::from_millis(random.u64(..FAULT_EVERY));
             self.lie_in_wait(self.world.age() + next, nemesis, random)?;
             match MORE_FAULTS.get(random.usize(..3 * MORE_FAULTS.len())) {
-                Some(fault) => nemesis.strike_with(&self.world, *fault),
-                None => nemesis.strike(&self.world),
+                Some(fault) => nemesis.inject_into_random(&self.world, *fault),
+                None => nemesis.inject_fault(&self.world),
             }
         }
         self.set_ambushes(false);
@@ -239,7 +239,7 @@ impl History {
                 "{HEAL:?} after the last fault, {what}"
             );
             nemesis.heal_due(&self.world);
-            self.pass(5 * LOOK)?;
+            self.pass(5 * CHECK_INTERVAL)?;
             self.restart_failed(nemesis)?;
         }
         Ok(())
@@ -250,7 +250,7 @@ impl History {
         let client = self.setting.client.clone();
         let deleted = self.client(retry(async move || try_delete(&client, TOPIC).await));
         self.wait_for(&deleted, end, "the topic was not deleted")?;
-        self.pass(5 * LOOK)?;
+        self.pass(5 * CHECK_INTERVAL)?;
         let topics = self.topics(end)?;
         self.drain(nemesis, end, || {
             let mut machines = self.machines.iter();

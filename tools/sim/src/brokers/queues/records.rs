@@ -20,7 +20,7 @@ use crate::brokers::requests;
 use crate::brokers::setting::TOPIC;
 use crate::trace::Violation;
 
-const LONGEST_DELAY_MS: u64 = 2_000;
+const MAX_DELAY_MS: u64 = 2_000;
 
 /// The size of an occasional batch whose records are all due in the same millisecond.
 const BURST: u64 = 100;
@@ -95,7 +95,7 @@ pub(super) async fn produce(queue: Rc<Queue>) {
 /// Builds a batch that mixes both delay headers and records without one.
 fn build(queue: &Queue, stamp: ProducerStamp) -> (Vec<usize>, Bytes) {
     let (mut builder, mut numbers, now) = (BatchBuilder::new(), Vec::new(), now_ms());
-    let draw = || (random() % 3, random() % LONGEST_DELAY_MS);
+    let draw = || (random() % 3, random() % MAX_DELAY_MS);
     let burst = random().is_multiple_of(40).then(draw);
     for _ in 0..burst.map_or(1 + random() % 6, |_| BURST) {
         let (kind, delay) = burst.unwrap_or_else(draw);
@@ -113,7 +113,7 @@ fn build(queue: &Queue, stamp: ProducerStamp) -> (Vec<usize>, Bytes) {
             value: Some(value.as_bytes()),
         });
         // An old timestamp must not shorten the delay.
-        let created = Timestamp((now - LONGEST_DELAY_MS).cast_signed());
+        let created = Timestamp((now - MAX_DELAY_MS).cast_signed());
         let added = builder.append(None, Some(number.to_string().as_bytes()), header, created);
         added.expect("a few records fit in a batch");
         numbers.push(number);

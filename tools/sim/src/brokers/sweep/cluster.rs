@@ -155,7 +155,9 @@ impl Cluster {
 
     pub(super) fn restart(&self, end: usize) {
         let (machines, mut random) = (&self.machines, fastrand::Rng::with_seed(SEED));
-        machines.iter().for_each(|it| it.begin_to_stop(&self.world));
+        machines
+            .iter()
+            .for_each(|it| it.begin_shutdown(&self.world));
         self.until("the brokers stop", || {
             let stopped = |it: &&Rc<Machine>| it.has_stopped(&self.world, &mut random);
             machines.iter().filter(stopped).count() == machines.len()
@@ -211,7 +213,7 @@ impl Cluster {
     #[track_caller]
     pub(super) fn finish<T>(&self, clients: &[Outcome<T>]) {
         for client in clients {
-            let is_done = self.world.run_until(LIMIT, || client.is_there());
+            let is_done = self.world.run_until(LIMIT, || client.has_result());
             assert!(is_done, "a client does not finish");
         }
     }
@@ -228,11 +230,11 @@ impl Cluster {
         const WINDOW: Duration = Duration::from_secs(3);
         const PROBES: u64 = 7;
         let writes = |it: &Rc<Machine>| it.pace.take_totals().writes;
-        let most_writes = || self.machines.iter().map(writes).max();
+        let max_writes = || self.machines.iter().map(writes).max();
         self.until("the disks are idle", || {
-            most_writes();
+            max_writes();
             self.world.run_for(WINDOW);
-            most_writes() <= Some(PROBES)
+            max_writes() <= Some(PROBES)
         });
     }
 

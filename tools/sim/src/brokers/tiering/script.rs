@@ -230,7 +230,7 @@ impl Script {
     /// Shuts a broker down cleanly.
     pub fn stop(&self, broker: u32) {
         let (machine, mut random) = (self.machine(broker), fastrand::Rng::with_seed(self.seed));
-        machine.begin_to_stop(&self.world);
+        machine.begin_shutdown(&self.world);
         self.until("a broker stops", || {
             machine.has_stopped(&self.world, &mut random)
         });
@@ -336,7 +336,7 @@ impl Script {
             ShardId(0),
             retry(async move || attempt(&client).await),
         );
-        self.until(what, || outcome.is_there());
+        self.until(what, || outcome.has_result());
         outcome.take().expect("the client has finished")
     }
 

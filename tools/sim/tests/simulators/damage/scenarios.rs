@@ -551,13 +551,13 @@ fn a_leader_that_cannot_open_a_log_is_replaced() {
         REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
         let disk = cluster.script.disk(1);
         // A folder in place of the file fails every opening.
-        let obstacle = std::path::Path::new(&folder).join("lost-records");
-        block_on(disk.create_dir_all(&obstacle)).unwrap();
+        let blocker = std::path::Path::new(&folder).join("lost-records");
+        block_on(disk.create_dir_all(&blocker)).unwrap();
         REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
         cluster.script.pass(Duration::from_secs(20));
         cluster.script.configure(&[("min.insync.replicas", "2")]);
         cluster.write(1, 10);
-        block_on(disk.remove_dir_all(&obstacle)).unwrap();
+        block_on(disk.remove_dir_all(&blocker)).unwrap();
         cluster.check();
     }
 }

@@ -1,5 +1,5 @@
 //! Kafka settings for encryption and authentication that Millrace does not implement. Those that
-//! would add protection are refused, and the others have no effect.
+//! would add protection are rejected, and the others have no effect.
 
 use super::super::row::{Family, boolean, class, double, int, list, long, password, short, string};
 

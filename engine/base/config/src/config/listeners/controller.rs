@@ -5,7 +5,7 @@ use std::path::Path;
 use millrace_net::tls::Password;
 
 use super::super::images::Images;
-use super::super::stated::{Layer, Report};
+use super::super::sourced::{Layer, Report};
 use super::super::{file, from_kafka, jaas};
 use super::sasl::SERVER_SECTION;
 use super::scope::{PREFIX, dotted};
@@ -43,10 +43,10 @@ pub(in super::super) fn controller_password(
     let setting = format!("{PREFIX}{listener}.{mechanism}.{}", jaas::INLINE);
     let is_own = |name: &str| dotted(name) == dotted(&setting);
     let own = layer.prefixed.extract_if(.., |it| is_own(&it.name));
-    let modules = match own.max_by_key(|stated| stated.origin) {
-        Some(stated) => {
-            let modules = jaas::parse_modules(from_kafka::value_of(&stated, jaas::INLINE));
-            Some(modules.map_err(|why| format!("{setting}: {why}"))?)
+    let modules = match own.max_by_key(|configured| configured.origin) {
+        Some(configured) => {
+            let modules = jaas::parse_modules(from_kafka::value_of(&configured, jaas::INLINE));
+            Some(modules.map_err(|reason| format!("{setting}: {reason}"))?)
         }
         None => modules_in_file(layer, &listener),
     };

@@ -177,7 +177,7 @@ impl Config {
         }
         for KafkaListener { tls, .. } in &mut listeners {
             if tls.client_auth != ClientAuth::None && tls.trust.is_none() {
-                tls.trust = self.client_authority();
+                tls.trust = self.client_ca();
             }
         }
         listeners
@@ -197,9 +197,7 @@ impl Config {
         let client_auth = self.http_tls_client_auth;
         self.http_tls.then(|| TlsOptions {
             key: self.pem_files(certificate.clone().zip(key.clone())),
-            trust: self
-                .client_authority()
-                .filter(|_| client_auth != ClientAuth::None),
+            trust: self.client_ca().filter(|_| client_auth != ClientAuth::None),
             client_auth,
             ..self.http_tls_algorithms.clone()
         })
@@ -219,7 +217,7 @@ impl Config {
         })
     }
 
-    fn client_authority(&self) -> Option<TrustSource> {
+    fn client_ca(&self) -> Option<TrustSource> {
         let path = self.tls_client_ca.0.clone()?;
         Some(TrustSource::Store {
             path,

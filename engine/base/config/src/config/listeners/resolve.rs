@@ -7,7 +7,7 @@ use millrace_net::tls::{ClientAuth, Password};
 use super::super::addresses::{Advertised, Listener, advertised_address};
 use super::super::keys::Config;
 use super::super::security::Security;
-use super::super::stated::{Layer, Origin, Report, SourcedValue};
+use super::super::sourced::{Layer, Origin, Report, SourcedValue};
 use super::super::value::{Setting as _, is_none};
 use super::super::{file, jaas};
 use super::sasl::{self, JaasFile};
@@ -64,7 +64,7 @@ pub(in super::super) fn confine_native_port(
     table: &Table,
     report: &mut Report,
 ) {
-    let Some(stated) = table.clients.first().and_then(|it| it.address.as_ref()) else {
+    let Some(configured) = table.clients.first().and_then(|it| it.address.as_ref()) else {
         return;
     };
     let listeners = config.kafka_listeners();
@@ -78,8 +78,8 @@ pub(in super::super) fn confine_native_port(
         && is_none(&layer.winner("controller.quorum.voters").text)
     {
         config.quic.set_ip(Ipv4Addr::LOCALHOST.into());
-        layer.replace("quic", stated.with_text(config.quic.to_string()));
-        report.remark(
+        layer.replace("quic", configured.with_text(config.quic.to_string()));
+        report.add_warning(
             "all listeners are on loopback addresses, so the native port is too; set quic to serve native clients on other machines",
         );
     }
@@ -94,20 +94,20 @@ fn listener(
 ) -> KafkaListener {
     let mut listener = KafkaListener::new(&client.name, client.protocol, Vec::new());
     // The adaptive port's address is parsed as the key `kafka`.
-    if let (Some(stated), false) = (
+    if let (Some(configured), false) = (
         &client.address,
         client.protocol == ListenerProtocol::Adaptive,
     ) {
-        match SocketAddr::parse(&stated.text) {
+        match SocketAddr::parse(&configured.text) {
             Ok(address) => listener.bind.push(address),
-            Err(expected) => report.reject(stated.invalid(&expected.replace("{port}", "9092"))),
+            Err(expected) => report.reject(configured.invalid(&expected.replace("{port}", "9092"))),
         }
     }
-    if let Some(stated) = &client.advertised {
-        listener.advertised = advertised_address(&stated.text);
+    if let Some(configured) = &client.advertised {
+        listener.advertised = advertised_address(&configured.text);
         if listener.advertised.is_none() {
-            let legal = "a host and a port that clients can reach, for example broker-1.example.com:9092, or none";
-            report.reject(stated.invalid(legal));
+            let constraint = "a host and a port that clients can reach, for example broker-1.example.com:9092, or none";
+            report.reject(configured.invalid(constraint));
         }
     }
     if client.protocol.allows_tls() {
@@ -126,8 +126,8 @@ fn listener(
 }
 
 /// Returns a limit, unless it is Kafka's value for no limit.
-fn limit(stated: Option<&SourcedValue>) -> Option<u32> {
-    let limit: u32 = stated?.text.parse().ok()?;
+fn limit(configured: Option<&SourcedValue>) -> Option<u32> {
+    let limit: u32 = configured?.text.parse().ok()?;
     (limit < i32::MAX.unsigned_abs()).then_some(limit)
 }
 
@@ -151,13 +151,13 @@ fn set_named(
 ) {
     let kafka = layer.winner("kafka");
     if is_none(&kafka.text) {
-        let why =
+        let reason =
             "it turns off the Kafka protocol, but listeners names listeners; remove one of the two";
-        report.reject(kafka.refused(why));
+        report.reject(kafka.rejected(reason));
     } else if !layer.is_default("kafka") {
         match layer.kafka("listeners").map(|it| it.origin) {
             Some(Origin::Image) => {
-                report.remark("the listeners use the host in kafka, and the advertised ports");
+                report.add_warning("the listeners use the host in kafka, and the advertised ports");
             }
             _ => report.explain("the addresses in listeners apply", "kafka"),
         }
@@ -166,7 +166,7 @@ fn set_named(
         && limit(Some(rate)).is_some()
         && listeners.len() > 1
     {
-        report.reject(rate.refused(format!(
+        report.reject(rate.rejected(format!(
             "the rate is limited for each listener, not for their sum; set listener.name.LISTENER.{CREATION_RATE} instead"
         )));
     }
@@ -187,7 +187,7 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
         let required = layer.kafka("ssl.client.auth");
         let required = required.filter(|it| it.text.eq_ignore_ascii_case("required"));
         if !of_controller.is_some_and(ListenerProtocol::requires_tls) {
-            requested.extend(required.map(|stated| (stated, WHY)));
+            requested.extend(required.map(|configured| (configured, WHY)));
         }
         let is_of_stores = |name: &str| name.starts_with("ssl.") && name.contains("store.");
         for name in layer.others.keys().filter(|it| is_of_stores(it)) {
@@ -200,7 +200,12 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
         let inline = inline.filter(|it| !sasl::inline_users(it, report).is_empty());
         let file = layer.kafka(jaas::FILE).filter(|_| jaas_file.has_users());
         if !of_controller.is_some_and(ListenerProtocol::requires_sasl) {
-            requested.extend(inline.into_iter().chain(file).map(|stated| (stated, WHY)));
+            requested.extend(
+                inline
+                    .into_iter()
+                    .chain(file)
+                    .map(|configured| (configured, WHY)),
+            );
         }
         for name in ["sasl.enabled.mechanisms", jaas::INLINE, jaas::FILE] {
             if layer.kafka(name).is_some() {
@@ -208,9 +213,9 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
             }
         }
     }
-    for (stated, why) in requested {
-        report.reject(stated.refused(format!(
-            "{why}, so clients would be served without it; change listener.security.protocol.map, or remove the setting"
+    for (configured, reason) in requested {
+        report.reject(configured.rejected(format!(
+            "{reason}, so clients would be served without it; change listener.security.protocol.map, or remove the setting"
         )));
     }
 }
@@ -225,22 +230,27 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
     config.http_tls |= has_certificate;
     config.http_tls_algorithms = tls::algorithms(of_broker, report);
     if config.http_tls_client_auth != ClientAuth::None {
-        let stated = of_broker.layer.winner("https.client.auth");
+        let configured = of_broker.layer.winner("https.client.auth");
         if !config.http_tls {
-            report.reject(stated.refused("the HTTP port has no TLS; set https.enable = true"));
+            report.reject(configured.rejected("the HTTP port has no TLS; set https.enable = true"));
         }
         if config.tls_client_ca.0.is_none() {
             report.reject(
-                stated.refused("no CA verifies client certificates; set tls.client.ca.file"),
+                configured.rejected("no CA verifies client certificates; set tls.client.ca.file"),
             );
         }
     }
     let key_password = of_broker.get("ssl.key.password");
-    config.tls_key_password = key_password.map(|stated| Password::new(stated.text.clone()));
+    config.tls_key_password = key_password.map(|configured| Password::new(configured.text.clone()));
     if let Some(path) = &config.tls_key_password_file.0 {
         match file::read_secret(path) {
             Ok(text) => config.tls_key_password = Some(Password::new(text.trim())),
-            Err(why) => report.reject(of_broker.layer.winner("tls.key.password.file").refused(why)),
+            Err(reason) => report.reject(
+                of_broker
+                    .layer
+                    .winner("tls.key.password.file")
+                    .rejected(reason),
+            ),
         }
     }
 }
@@ -270,9 +280,9 @@ fn check_ports(config: &Config, report: &mut Report) {
 /// Rejects a value of `security` that contradicts a listener, and warns if it disables the
 /// authorizer.
 fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
-    let stated = layer.winner("security");
+    let configured = layer.winner("security");
     if config.security == Security::Open && config.has_authorizer {
-        report.remark(
+        report.add_warning(
             "security = open overrides authorizer.class.name: ACLs are NOT enforced, and every client has full access. Remove security = open to enforce them",
         );
     }
@@ -282,10 +292,10 @@ fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
             listener.protocol != ListenerProtocol::Adaptive,
         );
         match (config.security, listener.admits_anonymous()) {
-            (Security::Required, true) if is_named => report.reject(stated.refused(format!(
+            (Security::Required, true) if is_named => report.reject(configured.rejected(format!(
                 "required contradicts the listener {name}, which serves anonymous clients; give it SASL or ssl.client.auth=required, or use auto"
             ))),
-            (Security::Open, false) => report.reject(stated.refused(format!(
+            (Security::Open, false) => report.reject(configured.rejected(format!(
                 "open contradicts the listener {name}, which requires SASL or a certificate (ssl.client.auth); use auto"
             ))),
             _ => {}

@@ -8,7 +8,7 @@ use millrace_security::sasl::Mechanism;
 
 use super::super::file;
 use super::super::jaas::{self, Section};
-use super::super::stated::{Layer, Report, SourcedValue};
+use super::super::sourced::{Layer, Report, SourcedValue};
 use super::ListenerProtocol;
 use super::scope::Scope;
 use super::table::Table;
@@ -35,21 +35,21 @@ impl JaasFile {
     /// Reads the file, if one is configured.
     pub(super) fn read(layer: &Layer, table: &Table, report: &mut Report) -> Self {
         let mut file = Self::default();
-        let Some(stated) = layer.kafka(jaas::FILE) else {
+        let Some(configured) = layer.kafka(jaas::FILE) else {
             return file;
         };
-        let in_file = |why: String| format!("{}: {why}", stated.text);
-        let sections = file::read_secret(Path::new(&stated.text))
+        let in_file = |reason: String| format!("{}: {reason}", configured.text);
+        let sections = file::read_secret(Path::new(&configured.text))
             .and_then(|text| jaas::parse_file(&text).map_err(in_file));
         let errors = match sections {
             Ok(sections) => {
                 let results = sections.iter().map(|section| file.add(section, table));
                 results.filter_map(Result::err).map(in_file).collect()
             }
-            Err(why) => vec![why],
+            Err(reason) => vec![reason],
         };
-        for why in errors {
-            report.reject(stated.refused(why));
+        for reason in errors {
+            report.reject(configured.rejected(reason));
         }
         file
     }
@@ -99,8 +99,8 @@ impl JaasFile {
 pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> Users {
     let mut own = None;
     for setting in scope.all(jaas::INLINE) {
-        // The modules of the other mechanisms are parsed to refuse plugins.
-        let users = inline_users(&setting.stated, report);
+        // The modules of the other mechanisms are parsed to reject plugins.
+        let users = inline_users(&setting.configured, report);
         if setting.mechanism == Some("plain") || (own.is_none() && !users.is_empty()) {
             own = Some(users);
         }
@@ -118,10 +118,10 @@ pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> U
 }
 
 /// Returns the users in a value of `sasl.jaas.config`.
-pub(super) fn inline_users(stated: &SourcedValue, report: &mut Report) -> Users {
-    let users = jaas::parse_modules(&stated.text).and_then(|modules| jaas::users(&modules));
-    users.unwrap_or_else(|why| {
-        report.reject(stated.refused(why));
+pub(super) fn inline_users(configured: &SourcedValue, report: &mut Report) -> Users {
+    let users = jaas::parse_modules(&configured.text).and_then(|modules| jaas::users(&modules));
+    users.unwrap_or_else(|reason| {
+        report.reject(configured.rejected(reason));
         Users::new()
     })
 }
@@ -132,22 +132,22 @@ pub(super) fn mechanisms(
     protocol: ListenerProtocol,
     report: &mut Report,
 ) -> Option<Vec<Mechanism>> {
-    let stated = scope.get("sasl.enabled.mechanisms")?;
+    let configured = scope.get("sasl.enabled.mechanisms")?;
     // This is Kafka's default, which asks for nothing on a listener without SASL.
-    if !protocol.requires_sasl() && stated.text.eq_ignore_ascii_case("GSSAPI") {
-        let why = "GSSAPI is not supported, so the default mechanisms are offered";
-        report.explain(why, &stated.name);
+    if !protocol.requires_sasl() && configured.text.eq_ignore_ascii_case("GSSAPI") {
+        let reason = "GSSAPI is not supported, so the default mechanisms are offered";
+        report.explain(reason, &configured.name);
         return None;
     }
     let mut mechanisms = Vec::new();
-    for name in stated.elements().map(str::to_ascii_uppercase) {
+    for name in configured.elements().map(str::to_ascii_uppercase) {
         match Mechanism::from_name(&name) {
             Some(mechanism) if mechanisms.contains(&mechanism) => {}
             Some(mechanism) => mechanisms.push(mechanism),
             None if name == "GSSAPI" => {
-                report.remark(format!(
+                report.add_warning(format!(
                     "{}: GSSAPI is not supported and stays off",
-                    stated.name
+                    configured.name
                 ));
             }
             None => {
@@ -157,8 +157,8 @@ pub(super) fn mechanisms(
         }
     }
     if mechanisms.is_empty() {
-        let legal = "some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; Kerberos (GSSAPI) is not supported";
-        report.reject(stated.invalid(legal));
+        let constraint = "some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; Kerberos (GSSAPI) is not supported";
+        report.reject(configured.invalid(constraint));
     }
     Some(mechanisms)
 }
@@ -166,14 +166,16 @@ pub(super) fn mechanisms(
 /// Returns the session lifetime. If mechanisms have different ones, the shortest applies to all.
 pub(super) fn max_reauth_ms(scope: Scope<'_>, report: &mut Report) -> Option<u64> {
     const SETTING: &str = "connections.max.reauth.ms";
-    let mut stated: Vec<_> = scope.all(SETTING).map(|it| &it.stated).collect();
+    let mut configured: Vec<_> = scope.all(SETTING).map(|it| &it.configured).collect();
     if scope.all(SETTING).all(|it| it.mechanism.is_some()) {
-        stated.extend(scope.layer.kafka(SETTING));
+        configured.extend(scope.layer.kafka(SETTING));
     }
-    let lifetimes = stated.iter().filter_map(|it| it.text.parse::<u64>().ok());
+    let lifetimes = configured
+        .iter()
+        .filter_map(|it| it.text.parse::<u64>().ok());
     let shortest = lifetimes.filter(|ms| *ms > 0).min()?;
     if shortest <= SHORT_REAUTH_MS {
-        report.remark(format!(
+        report.add_warning(format!(
             "{SETTING} is so short that some clients re-authenticate before every request"
         ));
     }

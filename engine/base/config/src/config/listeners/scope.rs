@@ -4,7 +4,7 @@
 //! environment variables often cannot tell them apart. A security setting that matches no listener
 //! is an error: the listener that it was meant for would be less protected than intended.
 
-use super::super::stated::{Layer, Report, SourcedValue, shown};
+use super::super::sourced::{Layer, Report, SourcedValue, shown};
 use super::super::{from_kafka, older_kafka};
 use super::table::{Client, Table};
 use crate::catalogue::{self, Setting};
@@ -47,7 +47,7 @@ pub(super) struct Override {
     listener: String,
     pub(super) mechanism: Option<&'static str>,
     setting: &'static str,
-    pub(super) stated: SourcedValue,
+    pub(super) configured: SourcedValue,
 }
 
 impl Override {
@@ -59,7 +59,9 @@ impl Override {
         let listener = self.listener.to_ascii_lowercase();
         SourcedValue {
             name: format!("{PREFIX}{listener}.{mechanism}{}", self.setting),
-            ..self.stated.with_text(shown(self.setting, &self.stated))
+            ..self
+                .configured
+                .with_text(shown(self.setting, &self.configured))
         }
     }
 }
@@ -82,7 +84,7 @@ impl<'a> Scope<'a> {
     /// Returns the listener's own value of a setting.
     pub(super) fn own(self, setting: &str) -> Option<&'a SourcedValue> {
         let most_specific = self.all(setting).max_by_key(|it| it.mechanism.is_some());
-        most_specific.map(|it| &it.stated)
+        most_specific.map(|it| &it.configured)
     }
 
     /// Returns the listener's own value of a setting, or else the broker's.
@@ -94,11 +96,11 @@ impl<'a> Scope<'a> {
 /// Validates the prefixed settings and returns those that take effect.
 pub(super) fn overrides(layer: &Layer, table: &Table, report: &mut Report) -> Vec<Override> {
     let mut prefixed: Vec<&SourcedValue> = layer.prefixed.iter().collect();
-    prefixed.sort_by_key(|stated| stated.origin);
+    prefixed.sort_by_key(|configured| configured.origin);
     let mut overrides: Vec<Override> = Vec::new();
-    for stated in prefixed {
-        match assign(stated, table, report) {
-            Err(why) => report.reject(stated.refused(why)),
+    for configured in prefixed {
+        match assign(configured, table, report) {
+            Err(reason) => report.reject(configured.rejected(reason)),
             Ok(None) => {}
             Ok(Some(new)) => {
                 overrides.retain(|old| {
@@ -113,11 +115,11 @@ pub(super) fn overrides(layer: &Layer, table: &Table, report: &mut Report) -> Ve
 }
 
 fn assign(
-    stated: &SourcedValue,
+    configured: &SourcedValue,
     table: &Table,
     report: &mut Report,
 ) -> Result<Option<Override>, String> {
-    let written = stated.name[PREFIX.len()..].to_ascii_lowercase();
+    let written = configured.name[PREFIX.len()..].to_ascii_lowercase();
     let rest = dotted(&written);
     let mut matches: Vec<_> = table
         .clients
@@ -129,10 +131,10 @@ fn assign(
         matches.retain(|(client, _)| is_exact(&client.name));
     }
     let [(client, (mechanism, setting))] = matches[..] else {
-        return unmatched(stated, &rest, table, report).map(|()| None);
+        return unmatched(configured, &rest, table, report).map(|()| None);
     };
     let name = setting.row.name;
-    let text = from_kafka::value_of(stated, name);
+    let text = from_kafka::value_of(configured, name);
     if text.is_empty() {
         return Ok(None);
     }
@@ -140,8 +142,8 @@ fn assign(
     let is_of_listeners =
         name.starts_with("ssl.") || name.starts_with("sasl.") || LIMITS.contains(&name);
     let of_broker = (!is_of_listeners).then_some("they can only be set for the whole broker");
-    if let Some(why) = setting.without_effect().or(of_broker) {
-        report.explain(why, &stated.name);
+    if let Some(reason) = setting.without_effect().or(of_broker) {
+        report.explain(reason, &configured.name);
         return Ok(None);
     }
     check_protocol(client, name, &text)?;
@@ -149,7 +151,7 @@ fn assign(
         listener: client.name.clone(),
         mechanism,
         setting: name,
-        stated: stated.with_text(text),
+        configured: configured.with_text(text),
     }))
 }
 
@@ -170,20 +172,20 @@ fn check_protocol(client: &Client, setting: &str, text: &str) -> Result<(), Stri
 
 /// Handles a name that is not a setting of a listener for clients.
 fn unmatched(
-    stated: &SourcedValue,
+    configured: &SourcedValue,
     rest: &str,
     table: &Table,
     report: &mut Report,
 ) -> Result<(), String> {
     let of_client = table.clients.iter().find_map(|it| after(rest, &it.name));
     let mut controllers = table.controller.names.iter();
-    let why = if controllers.any(|name| after(rest, name).is_some()) {
+    let reason = if controllers.any(|name| after(rest, name).is_some()) {
         "brokers communicate over QUIC, and there is no controller listener"
-    } else if let Some(why) = of_client.and_then(older_kafka::instead_of) {
-        why
+    } else if let Some(reason) = of_client.and_then(older_kafka::advice_for) {
+        reason
     } else if !table.is_complete {
         return Ok(());
-    } else if !implies_protection(rest, &stated.text) {
+    } else if !implies_protection(rest, &configured.text) {
         "they name an unknown listener or setting"
     } else {
         let names: Vec<&str> = table.clients.iter().map(|it| it.name.as_str()).collect();
@@ -192,7 +194,7 @@ fn unmatched(
             names.join(", ")
         ));
     };
-    report.explain(why, &stated.name);
+    report.explain(reason, &configured.name);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_replication::cluster::{MAX_ENDPOINTS, MAX_NAME_LEN};
 
 use super::super::images::is_bitnami_variable;
-use super::super::stated::{Layer, Origin, Report, SourcedValue};
+use super::super::sourced::{Layer, Origin, Report, SourcedValue};
 use super::super::value::is_none;
 use super::ListenerProtocol;
 
@@ -174,28 +174,28 @@ impl Reader<'_> {
         }
     }
 
-    fn refuse(&mut self, stated: &SourcedValue, why: impl Into<String>) {
+    fn reject(&mut self, configured: &SourcedValue, reason: impl Into<String>) {
         self.is_complete = false;
-        self.report.reject(stated.refused(why));
+        self.report.reject(configured.rejected(reason));
     }
 
     fn read_protocols(&mut self) {
-        let Some(stated) = self.layer.kafka(PROTOCOLS) else {
+        let Some(configured) = self.layer.kafka(PROTOCOLS) else {
             return;
         };
-        for element in stated.elements() {
+        for element in configured.elements() {
             let pair = element.split_once(':').and_then(|(name, protocol)| {
                 let protocol = ListenerProtocol::from_name(protocol.trim())?;
                 Some((name.trim().to_ascii_uppercase(), protocol))
             });
             let Some((name, protocol)) = pair else {
-                let legal = "NAME:PLAINTEXT, NAME:SSL, NAME:SASL_PLAINTEXT or NAME:SASL_SSL";
-                self.refuse(stated, format!("`{element}` is not {legal}"));
+                let constraint = "NAME:PLAINTEXT, NAME:SSL, NAME:SASL_PLAINTEXT or NAME:SASL_SSL";
+                self.reject(configured, format!("`{element}` is not {constraint}"));
                 continue;
             };
             let before = self.protocols.insert(name.clone(), protocol);
             if before.is_some_and(|before| before != protocol) {
-                self.refuse(stated, format!("{name} has two protocols"));
+                self.reject(configured, format!("{name} has two protocols"));
             }
         }
     }
@@ -222,31 +222,31 @@ impl Reader<'_> {
         }
         self.protocols
             .insert(name.to_owned(), ListenerProtocol::Plaintext);
-        self.report.remark(format!(
+        self.report.add_warning(format!(
             "the listener {name} has no security protocol and is served as PLAINTEXT; add {name}:PLAINTEXT to {PROTOCOLS}"
         ));
     }
 
     fn endpoints(&mut self, setting: &str) -> Vec<Endpoint> {
         let mut endpoints: Vec<Endpoint> = Vec::new();
-        let Some(stated) = self.layer.kafka(setting) else {
+        let Some(configured) = self.layer.kafka(setting) else {
             return endpoints;
         };
-        for element in stated.elements() {
+        for element in configured.elements() {
             let (name, address) = element.split_once("://").unwrap_or((DEFAULT_NAME, element));
             let name = name.to_ascii_uppercase();
             let is_legal = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
             let address = address.trim_end_matches('/');
             if name.is_empty() || name.len() > MAX_NAME_LEN || !name.chars().all(is_legal) {
-                let why = "a name has letters, digits, `_` and `-`";
-                self.refuse(
-                    stated,
-                    format!("`{element}` is not NAME://host:port; {why}"),
+                let reason = "a name has letters, digits, `_` and `-`";
+                self.reject(
+                    configured,
+                    format!("`{element}` is not NAME://host:port; {reason}"),
                 );
             } else if endpoints.iter().any(|known| known.name == name) {
-                self.refuse(stated, format!("two listeners are named {name}"));
+                self.reject(configured, format!("two listeners are named {name}"));
             } else {
-                let address = stated.with_text(address);
+                let address = configured.with_text(address);
                 endpoints.push(Endpoint { name, address });
             }
         }
@@ -270,13 +270,13 @@ impl Reader<'_> {
             }
         };
         if own.as_ref().is_some_and(is_wildcard) {
-            self.report.remark(format!("{ADVERTISED}: {WILDCARD}"));
+            self.report.add_warning(format!("{ADVERTISED}: {WILDCARD}"));
         }
-        let stated = self.layer.kafka(LISTENERS);
-        if let (None, Some(map)) = (stated, self.layer.kafka(PROTOCOLS))
+        let configured = self.layer.kafka(LISTENERS);
+        if let (None, Some(map)) = (configured, self.layer.kafka(PROTOCOLS))
             && self.protocol_of(name) != Some(ListenerProtocol::Plaintext)
         {
-            self.refuse(
+            self.reject(
                 map,
                 "it secures the default listener PLAINTEXT; set listeners too",
             );
@@ -285,7 +285,7 @@ impl Reader<'_> {
         Client {
             name: name.to_owned(),
             protocol: ListenerProtocol::Adaptive,
-            address: address.or_else(|| stated.map(|stated| stated.with_text("none"))),
+            address: address.or_else(|| configured.map(|configured| configured.with_text("none"))),
             advertised: own,
         }
     }
@@ -296,20 +296,20 @@ impl Reader<'_> {
         });
         for Endpoint { name, address } in advertised {
             if is_wildcard(address) {
-                self.refuse(address, format!("{name}: {WILDCARD}"));
+                self.reject(address, format!("{name}: {WILDCARD}"));
             }
         }
         if let Some(extra) = listeners.get(MAX_LISTENERS) {
-            let why = format!("a broker has at most {MAX_LISTENERS} listeners for clients");
-            self.refuse(&extra.address, why);
+            let reason = format!("a broker has at most {MAX_LISTENERS} listeners for clients");
+            self.reject(&extra.address, reason);
         }
         let mut clients = Vec::new();
         for Endpoint { name, address } in listeners {
             let Some(protocol) = self.protocol_of(name) else {
-                let why = format!(
+                let reason = format!(
                     "the listener {name} has no security protocol; add it to {PROTOCOLS}, as in {name}:PLAINTEXT or {name}:SASL_SSL"
                 );
-                self.refuse(address, why);
+                self.reject(address, reason);
                 continue;
             };
             let has_host = !["0.0.0.0:", "[::]:", "*:", ":"]
@@ -333,7 +333,7 @@ impl Reader<'_> {
     fn check_advertised(&mut self, advertised: &[Endpoint], exists: impl Fn(&str) -> bool) {
         for Endpoint { name, address } in advertised {
             if !exists(name) {
-                self.refuse(
+                self.reject(
                     address,
                     format!("{name} is not among the names in {LISTENERS}"),
                 );
@@ -348,14 +348,15 @@ impl Reader<'_> {
             false => advertised,
         };
         let by_name = self.layer.kafka("inter.broker.listener.name");
-        let Some(stated) = by_name.or(self.layer.kafka("security.inter.broker.protocol")) else {
+        let Some(configured) = by_name.or(self.layer.kafka("security.inter.broker.protocol"))
+        else {
             let default = candidates.iter().find(|it| it.name == DEFAULT_NAME);
             return default.or(candidates.first()).map(|it| it.name.clone());
         };
-        let name = stated.text.to_ascii_uppercase();
+        let name = configured.text.to_ascii_uppercase();
         if address_of(candidates, &name).is_none() {
-            self.refuse(
-                stated,
+            self.reject(
+                configured,
                 format!("{name} is not an advertised listener for clients"),
             );
         }

@@ -35,7 +35,7 @@ fn built(file: &str, variables: &str) -> Effective {
 }
 
 #[track_caller]
-fn refusal(file: &str, variables: &str) -> String {
+fn rejection(file: &str, variables: &str) -> String {
     match layers(file, variables).build() {
         Ok(_) => panic!("accepted: {file}\n{variables}"),
         Err(error) => error.to_string(),
@@ -88,7 +88,7 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
         KAFKA_HEAP_OPTS=-Xmx1G
         KAFKA_JMX_PORT=9101";
     let Effective {
-        config, remarks, ..
+        config, warnings, ..
     } = built("num.partitions=9", variables);
     assert_eq!(
         described(&config),
@@ -98,7 +98,7 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
     assert_eq!(config.message_max_bytes.0, 50_000_000);
     assert_eq!(config.num_partitions.get(), 3);
     assert_eq!(
-        remarks,
+        warnings,
         ["these are not broker settings and are ignored: KAFKA_JMX_PORT"]
     );
     let own = format!("{variables}\nMILLRACE_NUM_PARTITIONS=4");
@@ -167,9 +167,9 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
     ];
     assert_eq!(described(&built(file, &options).config), expected);
     std::fs::write(&path, sections.replace("b.Kafka", "d.Kafka")).unwrap();
-    assert!(refusal(file, &options).contains("no listener reads it"));
+    assert!(rejection(file, &options).contains("no listener reads it"));
     std::fs::remove_file(&path).unwrap();
-    assert!(refusal(file, &options).contains("cannot read"));
+    assert!(rejection(file, &options).contains("cannot read"));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn an_empty_host_and_an_authorizer_keep_the_adaptive_port() {
 #[test]
 fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
     let Effective {
-        config, remarks, ..
+        config, warnings, ..
     } = built(THREE_VOTERS, "");
     let cluster = config.cluster().unwrap();
     assert!(config.derives_peer_keys && cluster.files.is_none());
@@ -195,8 +195,8 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
     assert_eq!(config.quic.to_string(), "0.0.0.0:9093");
     assert_eq!(config.quic_endpoint(config.quic), ("k1".to_owned(), 9093));
     assert!(
-        remarks.concat().contains("trusts every host"),
-        "{remarks:?}"
+        warnings.concat().contains("trusts every host"),
+        "{warnings:?}"
     );
     let stored = cluster.id.to_string();
     assert_eq!(
@@ -209,7 +209,7 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k4:9092";
     let config = built(THREE_VOTERS, observer).config;
     assert_eq!(config.quic_endpoint(config.quic), ("k4".to_owned(), 9644));
-    let secured = refusal(
+    let secured = rejection(
         THREE_VOTERS,
         "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SSL",
     );
@@ -227,14 +227,17 @@ fn a_sasl_controller_listener_needs_a_password() {
     );
     let password = |variables: &str| {
         let Effective {
-            config, remarks, ..
+            config, warnings, ..
         } = built(&file, variables);
         assert!(config.derives_peer_keys && config.quic.port() == 9093);
         assert!(
-            !remarks.concat().contains("no effect: sasl.mech"),
-            "{remarks:?}"
+            !warnings.concat().contains("no effect: sasl.mech"),
+            "{warnings:?}"
         );
-        assert!(!remarks.concat().contains("listener.name."), "{remarks:?}");
+        assert!(
+            !warnings.concat().contains("listener.name."),
+            "{warnings:?}"
+        );
         config.controller_password.unwrap().expose().to_owned()
     };
     let directory = tempfile::tempdir().unwrap();
@@ -265,7 +268,7 @@ fn a_sasl_controller_listener_needs_a_password() {
         format!("{variable}\nKAFKA_SASL_MECHANISM_CONTROLLER_PROTOCOL=GSSAPI"),
         format!("{variable}\nKAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SASL_SSL"),
     ] {
-        let error = refusal(&file, &variables);
+        let error = rejection(&file, &variables);
         assert!(error.contains("millctl certs"), "{variables}: {error}");
     }
     // Running clusters with a PLAINTEXT listener must keep their keys.
@@ -276,7 +279,7 @@ fn a_sasl_controller_listener_needs_a_password() {
 
     let warns = |file: &str| {
         built(file, variable)
-            .remarks
+            .warnings
             .concat()
             .contains("no effect: KAFKA_CONTROLLER_PASSWORD")
     };
@@ -489,8 +492,8 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
 
 #[test]
 fn a_command_for_the_voters_is_rejected() {
-    let why = refusal("", "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=cat /voters");
-    assert!(why.contains("runs no commands"), "{why}");
+    let reason = rejection("", "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=cat /voters");
+    assert!(reason.contains("runs no commands"), "{reason}");
 }
 
 #[test]
@@ -509,7 +512,7 @@ fn listener_token_settings_apply_to_the_broker() {
         "listeners=SASL_SSL://:1,SASL_PLAINTEXT://:2\nsasl.enabled.mechanisms=OAUTHBEARER
         {prefix}.jwks.endpoint.url=file:///keys.json\n{prefix}.expected.issuer=i\n{prefix}.expected.audience=a\n"
     );
-    assert!(refusal(&file, "").contains("a broker has one issuer"));
+    assert!(rejection(&file, "").contains("a broker has one issuer"));
     let other = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512";
     assert!(built(&file, other).config.has_issuer());
 }
@@ -520,7 +523,7 @@ fn unsupported_security_settings_prevent_startup() {
     let users = format!("KAFKA_SASL_JAAS_CONFIG={PLAIN} user_a=b;");
     let provided =
         format!("config.providers=env\nsasl.jaas.config={PLAIN} user_a=\"x${{env:P}}\";");
-    for (file, variables, why) in [
+    for (file, variables, reason) in [
         ("listeners=MTLS://:1", "", "MTLS has no security protocol"),
         (
             "listeners=A://:1,PLAINTEXT://:2",
@@ -675,8 +678,8 @@ fn unsupported_security_settings_prevent_startup() {
             "only voter",
         ),
     ] {
-        let error = refusal(file, variables);
-        assert!(error.contains(why), "{file} {variables}: {error}");
+        let error = rejection(file, variables);
+        assert!(error.contains(reason), "{file} {variables}: {error}");
     }
 }
 
@@ -702,9 +705,9 @@ fn harmless_settings_of_the_previous_release_start_with_a_warning() {
         ("ssl.keystore.location=null\nssl.provider=null", "not set"),
     ] {
         let Effective {
-            config, remarks, ..
+            config, warnings, ..
         } = built(file, "");
-        assert!(remarks.concat().contains(warning), "{file}: {remarks:?}");
+        assert!(warnings.concat().contains(warning), "{file}: {warnings:?}");
         assert!(config.named_listeners.is_empty(), "{file}");
         assert_eq!(
             config.adaptive_listener,
@@ -757,7 +760,7 @@ fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
     }
     for other in ["other.example:9093", "own.example:29093", "192.0.2.1:9093"] {
         assert!(
-            refusal(&file(other), "").contains("dynamic quorum"),
+            rejection(&file(other), "").contains("dynamic quorum"),
             "{other}"
         );
     }
@@ -775,12 +778,12 @@ fn security_variables_are_rejected_in_a_file() {
         "MILLRACE_SECURITY=required",
     ] {
         assert!(
-            refusal(line, "").contains("is an environment variable"),
+            rejection(line, "").contains("is an environment variable"),
             "{line}"
         );
     }
     let harmless = built("KAFKA_HEAP_OPTS=-Xmx1G\nKAFKA_OPTS=-Xss1m", "");
-    assert!(harmless.remarks.concat().contains("KAFKA_HEAP_OPTS"));
+    assert!(harmless.warnings.concat().contains("KAFKA_HEAP_OPTS"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use millrace_security::certificate::PrincipalMapping;
 
 use super::super::keys::Config;
 use super::super::properties;
-use super::super::stated::{Layer, Report, SourcedValue};
+use super::super::sourced::{Layer, Report, SourcedValue};
 use super::super::value::{Expected, Setting};
 use super::ListenerProtocol;
 use super::scope::Scope;
@@ -40,12 +40,12 @@ pub(super) fn options(
         ..algorithms(scope, report)
     };
     if protocol.requires_tls() && options.key.is_none() && config.own_key().is_none() {
-        report.remark(format!(
+        report.add_warning(format!(
             "the listener {} has no key store, so it presents a self-signed certificate; set ssl.keystore.location",
             scope.listener
         ));
     }
-    let Some((stated, client_auth)) = client_auth(scope, protocol, report) else {
+    let Some((configured, client_auth)) = client_auth(scope, protocol, report) else {
         return options;
     };
     options.trust = trust(scope, report);
@@ -55,8 +55,8 @@ pub(super) fn options(
         client_auth,
     ) {
         (true, _) => options.client_auth = client_auth,
-        (false, ClientAuth::Required) => report.reject(stated.refused(lacking)),
-        (false, _) => report.explain(lacking, &stated.name),
+        (false, ClientAuth::Required) => report.reject(configured.rejected(lacking)),
+        (false, _) => report.explain(lacking, &configured.name),
     }
     options
 }
@@ -66,7 +66,7 @@ pub(super) fn algorithms(scope: Scope<'_>, report: &mut Report) -> TlsOptions {
     let suites = scope.get("ssl.cipher.suites").into_iter();
     let versions = scope.get("ssl.enabled.protocols");
     TlsOptions {
-        versions: versions.map_or_else(Vec::new, |stated| enabled_versions(stated, report)),
+        versions: versions.map_or_else(Vec::new, |configured| enabled_versions(configured, report)),
         cipher_suites: suites
             .flat_map(SourcedValue::elements)
             .map(str::to_owned)
@@ -77,11 +77,11 @@ pub(super) fn algorithms(scope: Scope<'_>, report: &mut Report) -> TlsOptions {
 
 /// Parses `ssl.principal.mapping.rules`.
 pub(super) fn principal_mapping(scope: Scope<'_>, report: &mut Report) -> PrincipalMapping {
-    let Some(stated) = scope.get("ssl.principal.mapping.rules") else {
+    let Some(configured) = scope.get("ssl.principal.mapping.rules") else {
         return PrincipalMapping::default();
     };
-    PrincipalMapping::parse(&stated.text).unwrap_or_else(|error| {
-        report.reject(stated.refused(error.to_string()));
+    PrincipalMapping::parse(&configured.text).unwrap_or_else(|error| {
+        report.reject(configured.rejected(error.to_string()));
         PrincipalMapping::default()
     })
 }
@@ -94,14 +94,14 @@ pub(in super::super) fn check_files(config: &Config, layer: &Layer, report: &mut
     let mut all = Vec::new();
     for listener in config.kafka_listeners() {
         let is_adaptive = listener.protocol == ListenerProtocol::Adaptive;
-        let stated = &config.adaptive_listener.tls;
-        let has_stores = stated.key.is_some() || stated.trust.is_some();
-        let is_stated = !is_adaptive || has_stores || !stated.cipher_suites.is_empty();
+        let configured = &config.adaptive_listener.tls;
+        let has_stores = configured.key.is_some() || configured.trust.is_some();
+        let is_declared = !is_adaptive || has_stores || !configured.cipher_suites.is_empty();
         let owner = match is_adaptive {
             true => "the Kafka port".to_owned(),
             false => format!("the listener {}", listener.name),
         };
-        all.push((owner, listener.tls, is_stated));
+        all.push((owner, listener.tls, is_declared));
     }
     all.extend(
         config
@@ -114,8 +114,8 @@ pub(in super::super) fn check_files(config: &Config, layer: &Layer, report: &mut
     };
     all.push(("the broker's certificate".to_owned(), own, false));
     let mut checked = vec![TlsOptions::default()];
-    for (owner, options, is_stated) in all {
-        if checked.contains(&options) || !(is_stated || report.has_errors()) {
+    for (owner, options, is_declared) in all {
+        if checked.contains(&options) || !(is_declared || report.has_errors()) {
             continue;
         }
         // Each part is loaded on its own, so that an error in one does not hide the others.
@@ -146,13 +146,13 @@ fn parts(options: &TlsOptions) -> [TlsOptions; 2] {
 }
 
 fn quoted_password_hint(layer: &Layer) -> String {
-    let mut stated = layer.others.values().chain(&layer.prefixed);
-    let quoted = stated
+    let mut configured = layer.others.values().chain(&layer.prefixed);
+    let quoted = configured
         .find(|it| it.name.ends_with(".password") && properties::unquoted(&it.text) != it.text);
-    quoted.map_or_else(String::new, |stated| {
+    quoted.map_or_else(String::new, |configured| {
         format!(
             " (the quotes around {} are part of the password, as in Kafka)",
-            stated.name
+            configured.name
         )
     })
 }
@@ -163,25 +163,25 @@ fn client_auth<'a>(
     protocol: ListenerProtocol,
     report: &mut Report,
 ) -> Option<(&'a SourcedValue, ClientAuth)> {
-    let stated = scope.get(CLIENT_AUTH)?;
-    let client_auth = ClientAuth::parse(&stated.text).ok()?;
+    let configured = scope.get(CLIENT_AUTH)?;
+    let client_auth = ClientAuth::parse(&configured.text).ok()?;
     if client_auth == ClientAuth::None {
         return None;
     }
     if protocol == ListenerProtocol::SaslSsl && scope.own(CLIENT_AUTH).is_none() {
-        report.remark(format!(
+        report.add_warning(format!(
             "as in Kafka, {CLIENT_AUTH} does not apply to the SASL_SSL listener {}; set listener.name.{}.{CLIENT_AUTH} to ask for certificates there",
             scope.listener,
             scope.listener.to_ascii_lowercase()
         ));
         return None;
     }
-    Some((stated, client_auth))
+    Some((configured, client_auth))
 }
 
-fn enabled_versions(stated: &SourcedValue, report: &mut Report) -> Vec<TlsVersion> {
+fn enabled_versions(configured: &SourcedValue, report: &mut Report) -> Vec<TlsVersion> {
     let mut versions = Vec::new();
-    for name in stated.elements() {
+    for name in configured.elements() {
         match name.parse::<TlsVersion>() {
             Ok(version) => versions.push(version),
             Err(_)
@@ -189,9 +189,9 @@ fn enabled_versions(stated: &SourcedValue, report: &mut Report) -> Vec<TlsVersio
                     .iter()
                     .any(|old| old.eq_ignore_ascii_case(name)) =>
             {
-                report.remark(format!(
+                report.add_warning(format!(
                     "{}: {name} is not supported and stays off",
-                    stated.name
+                    configured.name
                 ));
             }
             Err(_) => {
@@ -201,7 +201,7 @@ fn enabled_versions(stated: &SourcedValue, report: &mut Report) -> Vec<TlsVersio
         }
     }
     if versions.is_empty() {
-        report.reject(stated.invalid("TLSv1.2, TLSv1.3 or both"));
+        report.reject(configured.invalid("TLSv1.2, TLSv1.3 or both"));
     }
     versions
 }
@@ -219,16 +219,17 @@ fn store<'a>(
     inline: &str,
     report: &mut Report,
 ) -> Option<Store<'a>> {
-    let stated = match (scope.own(location), scope.own(inline)) {
+    let configured = match (scope.own(location), scope.own(inline)) {
         (None, None) => (scope.get(location), scope.get(inline)),
         own => own,
     };
-    match stated {
+    match configured {
         (None, None) => None,
         (None, Some(text)) => Some(Store::Inline(text)),
         (Some(file), other) => {
             if let Some(other) = other {
-                report.reject(file.refused(format!("{} is set too; keep one of them", other.name)));
+                report
+                    .reject(file.rejected(format!("{} is set too; keep one of them", other.name)));
             }
             Some(Store::File(path(file, report)))
         }
@@ -262,7 +263,7 @@ fn key(scope: Scope<'_>, report: &mut Report) -> Option<KeySource> {
         }
         Some(Store::Inline(key)) => {
             let Some(chain) = scope.get(CHAIN) else {
-                report.reject(key.refused(format!("{CHAIN} must be set too")));
+                report.reject(key.rejected(format!("{CHAIN} must be set too")));
                 return None;
             };
             Some(KeySource::InlinePem {
@@ -273,9 +274,9 @@ fn key(scope: Scope<'_>, report: &mut Report) -> Option<KeySource> {
         }
         None => {
             if let Some(part) = scope.get(CHAIN) {
-                report.reject(part.refused("ssl.keystore.key must be set too"));
+                report.reject(part.rejected("ssl.keystore.key must be set too"));
             } else if let Some(part) = scope.get(KEY_FILE).or(scope.own("ssl.keystore.password")) {
-                report.reject(part.refused(format!("{LOCATION} must be set too")));
+                report.reject(part.rejected(format!("{LOCATION} must be set too")));
             }
             None
         }
@@ -303,13 +304,13 @@ fn password(scope: Scope<'_>, setting: &str) -> Option<Password> {
 }
 
 /// Returns PEM text, in which line breaks may be written as `\n`.
-fn pem(stated: &SourcedValue) -> String {
-    stated.text.replace("\\r", "").replace("\\n", "\n")
+fn pem(configured: &SourcedValue) -> String {
+    configured.text.replace("\\r", "").replace("\\n", "\n")
 }
 
-fn path(stated: &SourcedValue, report: &mut Report) -> PathBuf {
-    <PathBuf as Setting>::parse(&stated.text).unwrap_or_else(|expected| {
-        report.reject(stated.invalid(&expected));
-        PathBuf::from(&stated.text)
+fn path(configured: &SourcedValue, report: &mut Report) -> PathBuf {
+    <PathBuf as Setting>::parse(&configured.text).unwrap_or_else(|expected| {
+        report.reject(configured.invalid(&expected));
+        PathBuf::from(&configured.text)
     })
 }

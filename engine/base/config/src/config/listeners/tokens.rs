@@ -4,7 +4,7 @@ use millrace_security::sasl::Mechanism;
 use millrace_security::token::IssuerSettings;
 
 use super::super::keys::Config;
-use super::super::stated::Report;
+use super::super::sourced::Report;
 use super::scope::Scope;
 use super::{KafkaListener, ListenerProtocol};
 use crate::catalogue;
@@ -40,15 +40,19 @@ pub(super) fn resolve(
         };
         let differs = |scope: &Scope<'_>| scope.get(name).is_none_or(|it| it.text != own.text);
         if let Some((other, _)) = users.iter().find(|(scope, _)| differs(scope)) {
-            report.reject(own.refused(format!(
+            report.reject(own.rejected(format!(
                 "the listener {} also enables OAUTHBEARER and has another value, but a broker has one issuer; set {name} without a prefix",
                 other.listener
             )));
         }
         config.settings_of_kafka.insert(name, own.text.clone());
     }
-    let stated = |name: &str| config.settings_of_kafka.get(name).map(String::as_str);
-    for error in IssuerSettings::parse(stated).err().into_iter().flatten() {
+    let configured = |name: &str| config.settings_of_kafka.get(name).map(String::as_str);
+    for error in IssuerSettings::parse(configured)
+        .err()
+        .into_iter()
+        .flatten()
+    {
         report.conflict(error.to_string());
     }
     if !config.has_issuer() {
@@ -59,15 +63,15 @@ pub(super) fn resolve(
 }
 
 fn check_without_issuer(scope: Scope<'_>, listener: &KafkaListener, report: &mut Report) {
-    let (Some(stated), Some(mechanisms)) =
+    let (Some(configured), Some(mechanisms)) =
         (scope.get("sasl.enabled.mechanisms"), &listener.mechanisms)
     else {
         return;
     };
-    let why = format!("OAUTHBEARER needs {KEYS_URL}; unsigned tokens are not accepted");
+    let reason = format!("OAUTHBEARER needs {KEYS_URL}; unsigned tokens are not accepted");
     // The adaptive port requires logins only if there is a way to log in.
     match mechanisms.len() == 1 || listener.protocol == ListenerProtocol::Adaptive {
-        true => report.reject(stated.refused(why)),
-        false => report.remark(format!("{}: {why}", stated.name)),
+        true => report.reject(configured.rejected(reason)),
+        false => report.add_warning(format!("{}: {reason}", configured.name)),
     }
 }

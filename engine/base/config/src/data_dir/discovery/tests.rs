@@ -84,7 +84,7 @@ impl Disks {
         )
     }
 
-    fn assert_refused(&self, names: &str, lost: &[DirectoryId], part: &str) {
+    fn assert_rejected(&self, names: &str, lost: &[DirectoryId], part: &str) {
         let error = self.open(names, lost).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
@@ -115,7 +115,7 @@ fn an_empty_path_is_formatted_only_if_no_directory_is_missing() {
 fn a_lost_directory_is_replaced_and_cannot_return() {
     let disks = Disks::new();
     let lost = &disks.ids[1..];
-    disks.assert_refused("a b", lost, "is intact");
+    disks.assert_rejected("a b", lost, "is intact");
     disks.unmount("b");
     let opened = disks.open("a b", lost).unwrap();
     assert_eq!(failures(&opened), [Some(Retirement::Lost)]);
@@ -123,16 +123,16 @@ fn a_lost_directory_is_replaced_and_cannot_return() {
     opened.directories().save().unwrap();
     drop(opened);
     assert_eq!(failures(&disks.open("a b", lost).unwrap()), []);
-    disks.assert_refused("a b away", &[], "outdated");
+    disks.assert_rejected("a b away", &[], "outdated");
 }
 
 #[test]
 fn the_metadata_directory_is_replaced_only_on_request() {
     let disks = Disks::new();
-    disks.assert_refused("b a", &[], "does not hold the metadata");
-    disks.assert_refused("c a", &[], "holds cluster metadata");
+    disks.assert_rejected("b a", &[], "does not hold the metadata");
+    disks.assert_rejected("c a", &[], "holds cluster metadata");
     disks.unmount("a");
-    disks.assert_refused("a b", &[], &format!("lost.log.dirs={}", disks.ids[0]));
+    disks.assert_rejected("a b", &[], &format!("lost.log.dirs={}", disks.ids[0]));
     assert!(!disks.path("a").join(META).exists());
     assert_eq!(
         disks.open("a b", &disks.ids[..1]).unwrap().clean_from(),
@@ -151,9 +151,9 @@ fn a_rebuilt_table_means_lost_logs_until_the_broker_has_registered() {
         fs::read_to_string(&table).unwrap().replace(" 1\n", " 2\n"),
     )
     .unwrap();
-    disks.assert_refused("a b", &[], "is damaged");
+    disks.assert_rejected("a b", &[], "is damaged");
     fs::remove_file(table).unwrap();
-    disks.assert_refused("a b c", &[], "table is lost");
+    disks.assert_rejected("a b c", &[], "table is lost");
     drop(disks.open("a b", &[]).unwrap());
     let opened = disks.open("a b", &[]).unwrap();
     assert_eq!(opened.clean_from(), Some(NO_LOGS));
@@ -200,7 +200,7 @@ fn a_copy_with_later_records_is_not_removed() {
     let segment = "00000000000000000000.log";
     fs::write(moved.join(segment), [&[0; 64][..], &frame].concat()).unwrap();
     fs::write(original.join(segment), [0; 4096]).unwrap();
-    disks.assert_refused("a b", &[], "has later records");
+    disks.assert_rejected("a b", &[], "has later records");
     fs::remove_dir_all(original).unwrap();
     let opened = disks.open("a b", &[]).unwrap();
     let directory = opened.directories().directory_of(log(1));
@@ -254,11 +254,11 @@ fn a_mount_point_without_its_disk_is_not_formatted() {
         "existing data is not affected"
     );
     for names in ["c", "c/data new", "new c", "a b c"] {
-        disks.assert_refused(names, &[], "nothing is mounted");
+        disks.assert_rejected(names, &[], "nothing is mounted");
     }
     assert!(!disks.path("c").exists() && !disks.path("new").join(META).exists());
     disks.unmount("b");
     assert_eq!(failures(&disks.open("a b", &[]).unwrap()), [None]);
-    disks.assert_refused("a b", &disks.ids[1..], "nothing is mounted");
+    disks.assert_rejected("a b", &disks.ids[1..], "nothing is mounted");
     assert_eq!(disks.open("new", &[]).unwrap().clean_from(), Some(NO_LOGS));
 }

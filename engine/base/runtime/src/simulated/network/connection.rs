@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::super::site::{ProcessId, Shared, try_shared};
 use super::stream::{Incoming, Outgoing, Pipe};
-use super::{Parcel, REBOOT, Transport, Way};
+use super::{OneWayRoute, Packet, REBOOT, Transport};
 
 /// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,21 +99,21 @@ impl Link {
         self.ends.iter().any(|end| end.process == process)
     }
 
-    fn way_from(&self, end: usize) -> Way {
-        Way {
+    fn way_from(&self, end: usize) -> OneWayRoute {
+        OneWayRoute {
             from: self.ends[end].process,
             to: self.ends[1 - end].process,
         }
     }
 
     /// Marks the connection as lost for one end, unless it already is.
-    fn lose(&self, end: usize, why: Lost) {
+    fn lose(&self, end: usize, reason: Lost) {
         let (pipes, waiting) = {
             let mut state = self.state();
             if state.sides[end].lost.is_some() {
                 return;
             }
-            state.sides[end].lost = Some(why);
+            state.sides[end].lost = Some(reason);
             state.pipes.retain(|pipe| pipe.strong_count() > 0);
             let pipes: Vec<_> = state.pipes.iter().filter_map(Weak::upgrade).collect();
             (pipes, std::mem::take(&mut state.sides[end].waiting))
@@ -122,15 +122,15 @@ impl Link {
         pipes.iter().for_each(|pipe| pipe.wake_all());
     }
 
-    fn lose_after(self: &Arc<Self>, shared: &Shared, time: Duration, end: usize, why: Lost) {
+    fn lose_after(self: &Arc<Self>, shared: &Shared, time: Duration, end: usize, reason: Lost) {
         let link = Arc::clone(self);
-        let lose = Box::new(move |_: &Shared| link.lose(end, why));
+        let lose = Box::new(move |_: &Shared| link.lose(end, reason));
         shared.network.after(shared, time, lose);
     }
 
     /// Handles the cut numbered `since` on `way`. If it lasts for the idle timeout, the receiving
     /// end of a QUIC connection times out, and the other end follows one timeout later.
-    pub(super) fn handle_cut(self: &Arc<Self>, shared: &Shared, way: Way, since: u64) {
+    pub(super) fn handle_cut(self: &Arc<Self>, shared: &Shared, way: OneWayRoute, since: u64) {
         let listening = (0..2).find(|end| self.way_from(1 - end) == way);
         let (Some(end), Transport::Quic) = (listening, self.transport) else {
             return;
@@ -176,12 +176,12 @@ impl Link {
         from: usize,
         arrival: impl FnOnce(&Shared) + 'static,
     ) {
-        let parcel = Parcel {
+        let packet = Packet {
             way: self.way_from(from),
             transport: self.transport,
             arrival: Box::new(arrival),
         };
-        shared.network.carry(shared, parcel);
+        shared.network.transmit(shared, packet);
     }
 }
 
@@ -208,10 +208,10 @@ impl WeakConnection {
 }
 
 /// A sender for the direction from the peer to this end.
-pub(super) struct WayBack(Arc<Link>, usize);
+pub(super) struct ReturnPath(Arc<Link>, usize);
 
-impl WayBack {
-    pub(super) fn carry(&self, shared: &Shared, arrival: impl FnOnce(&Shared) + 'static) {
+impl ReturnPath {
+    pub(super) fn transmit(&self, shared: &Shared, arrival: impl FnOnce(&Shared) + 'static) {
         if !self.0.state().sides[self.1].is_dead {
             self.0.send(shared, self.1, arrival);
         }
@@ -301,12 +301,12 @@ impl Connection {
         self.0.close(code, reason);
     }
 
-    async fn wait_on<T>(&self, mut answer: impl FnMut(&mut Side) -> Option<T>) -> T {
+    async fn wait_on<T>(&self, mut respond: impl FnMut(&mut Side) -> Option<T>) -> T {
         poll_fn(|cx| {
             let mut state = self.0.link.state();
             let side = &mut state.sides[self.0.end];
-            if let Some(answer) = answer(side) {
-                return Poll::Ready(answer);
+            if let Some(respond) = respond(side) {
+                return Poll::Ready(respond);
             }
             if !side.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
                 side.waiting.push(cx.waker().clone());
@@ -319,7 +319,7 @@ impl Connection {
     /// Announces a new stream to the peer, with the peer's read and write pipes.
     pub(super) fn announce(&self, streams: Streams) {
         let (link, other) = (Arc::clone(&self.0.link), 1 - self.0.end);
-        self.carry(move |_| {
+        self.transmit(move |_| {
             let waiting = {
                 let side = &mut link.state().sides[other];
                 side.incoming.push_back(streams);
@@ -330,19 +330,19 @@ impl Connection {
     }
 
     /// Sends a message to the peer.
-    pub(super) fn carry(&self, arrival: impl FnOnce(&Shared) + 'static) {
+    pub(super) fn transmit(&self, arrival: impl FnOnce(&Shared) + 'static) {
         self.0.link.sent[self.0.end].fetch_add(1, Relaxed);
-        self.0.carry(arrival);
+        self.0.transmit(arrival);
     }
 
     /// Returns a sender for the direction from the peer to this end.
-    pub(super) fn way_back(&self) -> WayBack {
-        WayBack(Arc::clone(&self.0.link), 1 - self.0.end)
+    pub(super) fn return_path(&self) -> ReturnPath {
+        ReturnPath(Arc::clone(&self.0.link), 1 - self.0.end)
     }
 }
 
 impl Holder {
-    fn carry(&self, arrival: impl FnOnce(&Shared) + 'static) {
+    fn transmit(&self, arrival: impl FnOnce(&Shared) + 'static) {
         let is_dead = self.link.state().sides[self.end].is_dead;
         // Nothing is sent while the simulation shuts down.
         if let (false, Some(shared)) = (is_dead, try_shared()) {
@@ -357,7 +357,7 @@ impl Holder {
         self.link.lose(self.end, Lost::Here);
         let (link, other) = (Arc::clone(&self.link), 1 - self.end);
         let reason = Bytes::copy_from_slice(reason);
-        self.carry(move |_| link.lose(other, Lost::Closed { code, reason }));
+        self.transmit(move |_| link.lose(other, Lost::Closed { code, reason }));
     }
 }
 

@@ -13,7 +13,7 @@ use futures_lite::future::or;
 
 use super::super::site::{self, ProcessId, ShardId, Shared, shared};
 use super::connection::{Connection, End, Link};
-use super::{Parcel, Transport, Way, address, process_at};
+use super::{OneWayRoute, Packet, Transport, address, process_at};
 use crate::sleep;
 
 /// The retry interval of a connection attempt.
@@ -101,11 +101,11 @@ pub struct Listener {
 /// If called outside of a simulation.
 #[must_use]
 pub fn listen(port: u16, transport: Transport, name: Option<Arc<str>>) -> Listener {
-    let place = site::place().expect("only a simulated process can listen");
-    let at = SocketAddr::new(address(place.process), port);
+    let site_id = site::place().expect("only a simulated process can listen");
+    let at = SocketAddr::new(address(site_id.process), port);
     let queue = Rc::new(Queue {
-        process: place.process,
-        shard: place.shard,
+        process: site_id.process,
+        shard: site_id.shard,
         name,
         state: RefCell::default(),
     });
@@ -158,21 +158,21 @@ impl Drop for Listener {
 }
 
 /// A slot for a reply. The first reply wins.
-struct Answer<T>(RefCell<Slot<T>>);
+struct ReplySlot<T>(RefCell<Slot<T>>);
 
 type Slot<T> = (Option<T>, Option<Waker>);
 
-impl<T> Default for Answer<T> {
+impl<T> Default for ReplySlot<T> {
     fn default() -> Self {
         Self(RefCell::default())
     }
 }
 
-impl<T> Answer<T> {
-    fn give(&self, answer: T) {
+impl<T> ReplySlot<T> {
+    fn give(&self, response: T) {
         let waker = {
             let mut state = self.0.borrow_mut();
-            state.0.get_or_insert(answer);
+            state.0.get_or_insert(response);
             state.1.take()
         };
         waker.into_iter().for_each(Waker::wake);
@@ -205,44 +205,44 @@ impl<T> Answer<T> {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
-    let place = site::place().expect("only a simulated process can connect");
+    let site_id = site::place().expect("only a simulated process can connect");
     let to = process_at(call.to.ip()).ok_or(ConnectError::Unreachable)?;
-    let way = Way {
-        from: place.process,
+    let way = OneWayRoute {
+        from: site_id.process,
         to,
     };
     let port = FIRST_OWN_PORT + u16::try_from(shared().number() % 16_384).unwrap_or(0);
-    let own = SocketAddr::new(address(place.process), port);
-    let answer = Rc::new(Answer::default());
+    let own = SocketAddr::new(address(site_id.process), port);
+    let response = Rc::new(ReplySlot::default());
     loop {
         let request = Request {
             way,
             own,
             call: call.clone(),
-            answer: Rc::clone(&answer),
+            response: Rc::clone(&response),
         };
         let shared = shared();
         let transport = call.transport;
         let arrival = Box::new(move |shared: &Shared| request.arrive(shared));
-        shared.network.carry(
+        shared.network.transmit(
             &shared,
-            Parcel {
+            Packet {
                 way,
                 transport,
                 arrival,
             },
         );
-        if let Some(reply) = answer.wait_within(REPEATED_AFTER).await {
+        if let Some(reply) = response.wait_within(REPEATED_AFTER).await {
             return reply;
         }
     }
 }
 
 struct Request {
-    way: Way,
+    way: OneWayRoute,
     own: SocketAddr,
     call: Call,
-    answer: Rc<Answer<Result<Connection, ConnectError>>>,
+    response: Rc<ReplySlot<Result<Connection, ConnectError>>>,
 }
 
 impl Request {
@@ -251,18 +251,18 @@ impl Request {
             way,
             own,
             call,
-            answer,
+            response,
         } = self;
-        if Rc::strong_count(&answer) == 1 {
+        if Rc::strong_count(&response) == 1 {
             // The caller has given up.
             return;
         }
         let transport = call.transport;
         let reply = |arrival: Box<dyn FnOnce(&Shared)>| {
             let way = way.back();
-            shared.network.carry(
+            shared.network.transmit(
                 shared,
-                Parcel {
+                Packet {
                     way,
                     transport,
                     arrival,
@@ -272,7 +272,7 @@ impl Request {
         let draw = |count| shared.network.random.borrow_mut().usize(..count);
         let Some(queue) = shared.network.listeners.find(&call, draw) else {
             if transport == Transport::Tcp {
-                reply(Box::new(move |_| answer.give(Err(ConnectError::Refused))));
+                reply(Box::new(move |_| response.give(Err(ConnectError::Refused))));
             }
             return;
         };
@@ -300,7 +300,7 @@ impl Request {
             state.1.take()
         };
         waker.into_iter().for_each(Waker::wake);
-        reply(Box::new(move |_| answer.give(Ok(here))));
+        reply(Box::new(move |_| response.give(Ok(here))));
     }
 }
 
@@ -310,30 +310,30 @@ impl Request {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration) -> Option<bool> {
-    let place = site::place().expect("the caller is a simulated process");
+    let site_id = site::place().expect("the caller is a simulated process");
     let to = process_at(at.ip())?;
-    let way = Way {
-        from: place.process,
+    let way = OneWayRoute {
+        from: site_id.process,
         to,
     };
-    let answer = Rc::new(Answer::default());
-    let reply = Rc::clone(&answer);
+    let response = Rc::new(ReplySlot::default());
+    let reply = Rc::clone(&response);
     // The operating system replies even if the process is not running.
     let probe = move |shared: &Shared| {
-        let is_refused = !shared.network.listeners.is_any_at(at, transport);
-        let notify = Box::new(move |_: &Shared| reply.give(is_refused));
+        let is_rejected = !shared.network.listeners.is_any_at(at, transport);
+        let notify = Box::new(move |_: &Shared| reply.give(is_rejected));
         send(shared, way.back(), notify);
     };
     send(&shared(), way, Box::new(probe));
-    answer.wait_within(timeout).await
+    response.wait_within(timeout).await
 }
 
 /// Sends a probe or its reply.
-fn send(shared: &Shared, way: Way, arrival: Box<dyn FnOnce(&Shared)>) {
+fn send(shared: &Shared, way: OneWayRoute, arrival: Box<dyn FnOnce(&Shared)>) {
     let transport = Transport::Tcp;
-    shared.network.carry(
+    shared.network.transmit(
         shared,
-        Parcel {
+        Packet {
             way,
             transport,
             arrival,

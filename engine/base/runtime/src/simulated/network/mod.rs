@@ -60,10 +60,10 @@ impl Default for NetworkConditions {
 }
 
 /// The first retransmission delay. It doubles with each further loss.
-const SENT_AGAIN_AFTER: Duration = Duration::from_millis(30);
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(30);
 
 /// Maximum losses of one message.
-const MOST_LOSSES: u32 = 5;
+const MAX_LOSSES: u32 = 5;
 
 /// The time a machine takes to reboot after a power loss and reset unknown connections.
 const REBOOT: Duration = Duration::from_secs(2);
@@ -88,12 +88,12 @@ fn process_at(address: IpAddr) -> Option<ProcessId> {
 
 /// A one-way route between two processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Way {
+struct OneWayRoute {
     from: ProcessId,
     to: ProcessId,
 }
 
-impl Way {
+impl OneWayRoute {
     fn back(self) -> Self {
         Self {
             from: self.to,
@@ -105,15 +105,15 @@ impl Way {
 /// The action to run when a message arrives.
 type Arrival = Box<dyn FnOnce(&Shared)>;
 
-struct Parcel {
-    way: Way,
+struct Packet {
+    way: OneWayRoute,
     transport: Transport,
     arrival: Arrival,
 }
 
 /// A scheduled network event.
 enum NetworkEvent {
-    Arrives(Parcel),
+    Arrives(Packet),
     /// An event that fires regardless of cuts.
     Comes(Arrival),
 }
@@ -140,9 +140,9 @@ pub(super) struct Network {
     random: RefCell<Rng>,
     conditions: Cell<NetworkConditions>,
     due: RefCell<BTreeMap<(Moment, u64), NetworkEvent>>,
-    cuts: RefCell<BTreeMap<Way, Cuts>>,
+    cuts: RefCell<BTreeMap<OneWayRoute, Cuts>>,
     /// Messages that wait on a cut route.
-    held: RefCell<BTreeMap<Way, Vec<Parcel>>>,
+    held: RefCell<BTreeMap<OneWayRoute, Vec<Packet>>>,
     links: RefCell<Vec<Weak<Link>>>,
     listeners: Listeners,
 }
@@ -174,26 +174,26 @@ impl Network {
             let first = self.due.borrow_mut().pop_first();
             match first.map(|(_, happening)| happening) {
                 Some(NetworkEvent::Comes(arrival)) => arrival(shared),
-                Some(NetworkEvent::Arrives(parcel)) => self.arrive(shared, parcel),
+                Some(NetworkEvent::Arrives(packet)) => self.arrive(shared, packet),
                 None => {}
             }
         }
     }
 
-    fn arrive(&self, shared: &Shared, parcel: Parcel) {
-        let cuts = self.cuts.borrow().get(&parcel.way).copied();
-        if cuts.unwrap_or_default().stops(parcel.transport) {
+    fn arrive(&self, shared: &Shared, packet: Packet) {
+        let cuts = self.cuts.borrow().get(&packet.way).copied();
+        if cuts.unwrap_or_default().stops(packet.transport) {
             let mut held = self.held.borrow_mut();
-            return held.entry(parcel.way).or_default().push(parcel);
+            return held.entry(packet.way).or_default().push(packet);
         }
-        (parcel.arrival)(shared);
+        (packet.arrival)(shared);
     }
 
     fn delay(&self) -> Duration {
         let (mut random, conditions) = (self.random.borrow_mut(), self.conditions.get());
         let mut delay = conditions.longest_delay.mul_f64(random.f64());
-        let mut again = SENT_AGAIN_AFTER;
-        for _ in 0..MOST_LOSSES {
+        let mut again = RETRANSMISSION_DELAY;
+        for _ in 0..MAX_LOSSES {
             if random.u32(..1000) >= conditions.lost {
                 break;
             }
@@ -203,9 +203,9 @@ impl Network {
         delay
     }
 
-    fn carry(&self, shared: &Shared, parcel: Parcel) {
+    fn transmit(&self, shared: &Shared, packet: Packet) {
         let at = shared.now().after(self.delay());
-        let happening = NetworkEvent::Arrives(parcel);
+        let happening = NetworkEvent::Arrives(packet);
         self.due
             .borrow_mut()
             .insert((at, shared.number()), happening);
@@ -220,12 +220,12 @@ impl Network {
     }
 
     pub(super) fn cut(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
-        self.change(shared, Way { from, to }, |cuts| cuts.whole += 1);
+        self.change(shared, OneWayRoute { from, to }, |cuts| cuts.whole += 1);
     }
 
     pub(super) fn heal_cut(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
         let less = |cuts: &mut Cuts| cuts.whole = cuts.whole.saturating_sub(1);
-        self.change(shared, Way { from, to }, less);
+        self.change(shared, OneWayRoute { from, to }, less);
     }
 
     /// Applies or removes the cuts of a paused process.
@@ -237,7 +237,7 @@ impl Network {
         is_paused: bool,
     ) {
         for other in others.iter().filter(|other| **other != process) {
-            let way = Way {
+            let way = OneWayRoute {
                 from: process,
                 to: *other,
             };
@@ -252,7 +252,7 @@ impl Network {
 
     /// Changes a route's cuts, resends its waiting messages, and starts idle timeouts if it is
     /// newly cut.
-    fn change(&self, shared: &Shared, way: Way, change: impl FnOnce(&mut Cuts)) {
+    fn change(&self, shared: &Shared, way: OneWayRoute, change: impl FnOnce(&mut Cuts)) {
         let (before, now) = {
             let mut all = self.cuts.borrow_mut();
             let cuts = all.entry(way).or_default();
@@ -266,7 +266,7 @@ impl Network {
         let waiting = self.held.borrow_mut().remove(&way).unwrap_or_default();
         waiting
             .into_iter()
-            .for_each(|parcel| self.carry(shared, parcel));
+            .for_each(|packet| self.transmit(shared, packet));
         if now.stops(Transport::Quic) && !before.stops(Transport::Quic) {
             for link in self.links_of(way.to) {
                 link.handle_cut(shared, way, now.since);
@@ -274,7 +274,7 @@ impl Network {
         }
     }
 
-    fn is_cut_since(&self, way: Way, since: u64) -> bool {
+    fn is_cut_since(&self, way: OneWayRoute, since: u64) -> bool {
         let cuts = self.cuts.borrow().get(&way).copied().unwrap_or_default();
         cuts.stops(Transport::Quic) && cuts.since == since
     }
@@ -282,7 +282,7 @@ impl Network {
     /// Removes all explicit cuts and restores the default conditions.
     pub(super) fn heal(&self, shared: &Shared) {
         self.conditions.set(NetworkConditions::default());
-        let cut: Vec<Way> = self.cuts.borrow().keys().copied().collect();
+        let cut: Vec<OneWayRoute> = self.cuts.borrow().keys().copied().collect();
         for way in cut {
             self.change(shared, way, |cuts| cuts.whole = 0);
         }

@@ -223,10 +223,10 @@ impl Outgoing {
             let other = (Arc::clone(&self.pipe), Arc::clone(&self.back));
             self.connection.announce(other);
         }
-        let (pipe, way_back) = (Arc::clone(&self.pipe), self.connection.way_back());
-        self.connection.carry(move |shared| {
+        let (pipe, way_back) = (Arc::clone(&self.pipe), self.connection.return_path());
+        self.connection.transmit(move |shared| {
             if pipe.arrive(number, part) {
-                way_back.carry(shared, move |_| {
+                way_back.transmit(shared, move |_| {
                     pipe.notify_sender(|state| state.is_received = true)
                 });
             }
@@ -257,7 +257,7 @@ impl Outgoing {
         };
         if was_open {
             let pipe = Arc::clone(&self.pipe);
-            self.connection.carry(move |_| {
+            self.connection.transmit(move |_| {
                 pipe.change(|state| {
                     state.reset = Some(code);
                     std::mem::take(&mut state.receivers)
@@ -337,7 +337,7 @@ impl Incoming {
             let read = std::mem::take(&mut state.unreported);
             let pipe = Arc::clone(&self.pipe);
             drop(state);
-            self.connection.carry(move |_| {
+            self.connection.transmit(move |_| {
                 pipe.notify_sender(|state| state.unread -= read);
             });
         }
@@ -377,7 +377,7 @@ impl Incoming {
     /// Asks the peer to stop sending, with an error code.
     pub fn stop(&self, code: u64) {
         let pipe = Arc::clone(&self.pipe);
-        self.connection.carry(move |_| {
+        self.connection.transmit(move |_| {
             pipe.notify_sender(|state| {
                 if !state.is_received {
                     state.stopped = state.stopped.or(Some(code));

@@ -57,8 +57,8 @@ fn check_complete(spec: &Spec, assignment: &Assignment) {
         .values()
         .flat_map(|m| m.topics.iter())
         .collect();
-    let wanted: u32 = subscribed.into_iter().map(|topic| spec.topics[topic]).sum();
-    assert_eq!(seen.len(), wanted as usize, "all are given");
+    let desired: u32 = subscribed.into_iter().map(|topic| spec.topics[topic]).sum();
+    assert_eq!(seen.len(), desired as usize, "all are given");
 }
 
 fn spread(assignment: &Assignment) -> usize {

@@ -42,10 +42,10 @@ fn homogeneous(
         .flat_map(|(topic, count)| (0..*count).map(|partition| (*topic, partition)))
         .collect();
     let mut targets = vec![Partitions::new(); members.len()];
-    let mut wanted = vec![quota; members.len()];
+    let mut desired = vec![quota; members.len()];
     for (at, (_, member)) in members.iter().enumerate() {
         for (topic, partition) in member.current.iter() {
-            if wanted[at] == 0 {
+            if desired[at] == 0 {
                 // A member may keep one extra partition while the remainder allows it.
                 if longer == 0 || targets[at].len() > quota {
                     break;
@@ -57,24 +57,24 @@ fn homogeneous(
                 }
             } else if free.remove(topic, partition) {
                 targets[at].insert(topic, partition);
-                wanted[at] -= 1;
+                desired[at] -= 1;
             }
         }
     }
     for (at, target) in targets.iter().enumerate() {
         if longer > 0 && target.len() <= quota {
-            wanted[at] += 1;
+            desired[at] += 1;
             longer -= 1;
         }
     }
-    let mut turns: VecDeque<usize> = (0..members.len()).filter(|at| wanted[*at] > 0).collect();
+    let mut turns: VecDeque<usize> = (0..members.len()).filter(|at| desired[*at] > 0).collect();
     for (topic, partition) in free.iter() {
         let at = turns
             .pop_front()
             .expect("the members' remaining quotas add up to the unassigned partitions");
         targets[at].insert(topic, partition);
-        wanted[at] -= 1;
-        if wanted[at] > 0 {
+        desired[at] -= 1;
+        if desired[at] > 0 {
             turns.push_back(at);
         }
     }
@@ -141,12 +141,12 @@ fn heterogeneous(spec: &Spec, members: &[(&String, &MemberSpec)]) -> Vec<Partiti
 impl Topic {
     /// Assigns each free partition to the least loaded subscriber.
     fn fill(&mut self, loads: &mut [usize]) {
-        let mut least = self.by_load(loads);
+        let mut min = self.by_load(loads);
         for owner in self.owners.iter_mut().filter(|owner| owner.is_none()) {
-            let (load, at) = least
+            let (load, at) = min
                 .pop_first()
                 .expect("every assigned topic has a subscriber");
-            least.insert((load + 1, at));
+            min.insert((load + 1, at));
             loads[at] += 1;
             *owner = Some(at);
         }
@@ -160,10 +160,10 @@ impl Topic {
             let at = owner.expect("every partition has an owner");
             owned.entry(at).or_default().push(partition);
         }
-        let mut least = self.by_load(loads);
-        let mut most: BTreeSet<(usize, usize)> = owned.keys().map(|at| (loads[*at], *at)).collect();
+        let mut min = self.by_load(loads);
+        let mut max: BTreeSet<(usize, usize)> = owned.keys().map(|at| (loads[*at], *at)).collect();
         let mut moved = 0;
-        while let (Some(&(high, from)), Some(&(low, to))) = (most.last(), least.first())
+        while let (Some(&(high, from)), Some(&(low, to))) = (max.last(), min.first())
             && high >= low + 2
         {
             let partitions = owned
@@ -176,12 +176,12 @@ impl Topic {
             self.owners[partition] = Some(to);
             owned.entry(to).or_default().push(partition);
             for (at, load) in [(from, high - 1), (to, low + 1)] {
-                least.remove(&(loads[at], at));
-                most.remove(&(loads[at], at));
+                min.remove(&(loads[at], at));
+                max.remove(&(loads[at], at));
                 loads[at] = load;
-                least.insert((load, at));
+                min.insert((load, at));
                 if at == to || !is_last {
-                    most.insert((load, at));
+                    max.insert((load, at));
                 }
             }
             moved += 1;

@@ -381,7 +381,7 @@ impl Client {
             subscribed_regex: None,
             assignor: None,
             owned: None,
-            rights: None,
+            permissions: None,
         }
     }
 

@@ -13,7 +13,7 @@ enum CommitOutcome {
     /// The commit was sent and has no response.
     Unknown,
     Acknowledged,
-    Refused,
+    Rejected,
 }
 
 struct Commit {
@@ -57,7 +57,7 @@ impl Ledger {
         });
     }
 
-    pub(crate) fn answered(&mut self, ticket: Ticket, response: &Response) {
+    pub(crate) fn handle_response(&mut self, ticket: Ticket, response: &Response) {
         let all = self.commits.values_mut().flatten();
         let Some(commit) = all.into_iter().find(|commit| commit.ticket == ticket) else {
             return;
@@ -71,7 +71,7 @@ impl Ledger {
             }
             // A failed write may still be in the log.
             Response::Failed(failure) if failure.code.is_retriable() => CommitOutcome::Unknown,
-            _ => CommitOutcome::Refused,
+            _ => CommitOutcome::Rejected,
         };
         self.acknowledged += usize::from(commit.outcome == CommitOutcome::Acknowledged);
     }
@@ -85,7 +85,7 @@ impl Ledger {
         };
         commit.outcome = match result {
             TransactionResult::Commit => CommitOutcome::Acknowledged,
-            TransactionResult::Abort => CommitOutcome::Refused,
+            TransactionResult::Abort => CommitOutcome::Rejected,
         };
         self.acknowledged += usize::from(commit.outcome == CommitOutcome::Acknowledged);
     }
@@ -110,7 +110,7 @@ impl Ledger {
             let at = at.expect("what is committed was sent");
             assert_ne!(
                 commits[at].outcome,
-                CommitOutcome::Refused,
+                CommitOutcome::Rejected,
                 "{group} {partition:?}"
             );
             assert!(

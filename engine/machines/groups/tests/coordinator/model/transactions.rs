@@ -10,7 +10,7 @@ use millrace_model::{
 };
 
 /// A client ends its transaction within this time, or it times out.
-const LONGEST_MS: i64 = 5_000;
+const MAX_MS: i64 = 5_000;
 
 struct Transaction {
     /// The request that staged its offset.
@@ -43,7 +43,7 @@ impl Transactions {
         let transaction = Transaction {
             staged: ticket,
             result: TransactionResult::Abort,
-            due: now + random.i64(0..LONGEST_MS),
+            due: now + random.i64(0..MAX_MS),
             end: None,
         };
         self.open.insert(producer, transaction);
@@ -61,7 +61,7 @@ impl Transactions {
 
     /// Handles a response. A client usually commits once its offset is staged. Returns the staging
     /// request and the result if a transaction has ended.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
         ticket: Ticket,
         response: &Response,

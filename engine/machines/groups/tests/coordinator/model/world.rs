@@ -47,12 +47,12 @@ pub(crate) struct World {
     ledger: Ledger,
     transactions: Transactions,
     pub(crate) trace: Vec<String>,
-    pub(crate) seen: Seen,
+    pub(crate) seen: EventCounts,
 }
 
 /// Event counts, which let a test check its coverage.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct EventCounts {
     pub(crate) restarts: usize,
     pub(crate) calms: usize,
     pub(crate) upgrades: usize,
@@ -84,7 +84,7 @@ impl World {
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             trace: Vec::new(),
-            seen: Seen::default(),
+            seen: EventCounts::default(),
         };
         world.load();
         world
@@ -141,7 +141,7 @@ impl World {
         }
         if self.wake_at.is_some_and(|at| at <= self.now) {
             self.wake_at = None;
-            self.give(Input::Tick);
+            self.handle_input(Input::Tick);
         }
         while let Some(end) = self
             .transactions
@@ -174,7 +174,7 @@ impl World {
                 self.withdraw(ticket);
             } else if self.random.u8(..8) == 0 {
                 // The client needs its connection for another request.
-                self.give(Input::ReleaseHeartbeat(ticket));
+                self.handle_input(Input::ReleaseHeartbeat(ticket));
             }
             return;
         }
@@ -214,7 +214,7 @@ impl World {
         self.trace
             .push(format!("{} {name:?} {request:?}", self.now));
         self.open.insert(ticket, (name, self.now));
-        self.give(Input::Request {
+        self.handle_input(Input::Request {
             ticket,
             client,
             request,
@@ -224,24 +224,24 @@ impl World {
     /// Withdraws a request whose client has stopped waiting.
     fn withdraw(&mut self, ticket: Ticket) {
         if self.open.remove(&ticket).is_some() {
-            self.give(Input::Withdrawn(ticket));
+            self.handle_input(Input::Withdrawn(ticket));
         }
     }
 
-    fn give(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let mut effects = Vec::new();
         self.coordinator
             .handle(Timestamp(self.now), input, &mut effects);
-        self.carry_out(effects);
+        self.apply_effects(effects);
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
+    fn apply_effects(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             self.trace.push(format!("{} {effect:?}", self.now));
             match effect {
                 Effect::Append { write, batch } => {
                     if let LogBatch::Records(records) = &batch {
-                        self.note_migration(records);
+                        self.record_migration(records);
                     }
                     let soonest = self.in_flight.back().map_or(self.now, |(_, due, _)| *due);
                     let due = soonest.max(self.now + self.random.i64(0..150));
@@ -257,10 +257,11 @@ impl World {
     fn respond(&mut self, ticket: Ticket, response: Response) {
         let waiting = self.open.remove(&ticket);
         let (name, _) = waiting.expect("each ticket is answered once");
-        self.ledger.answered(ticket, &response);
+        self.ledger.handle_response(ticket, &response);
         let has_staged = self.transactions.has_staged(ticket);
         let random = &mut self.random;
-        if let Some((staged, result)) = self.transactions.answered(ticket, &response, random) {
+        if let Some((staged, result)) = self.transactions.handle_response(ticket, &response, random)
+        {
             self.ledger.ended(staged, result);
             self.seen.transactions += 1;
         }
@@ -272,8 +273,8 @@ impl World {
             && let Some((_, sent)) = client.pending.take_if(|(waits, _)| *waits == ticket)
         {
             // The error applies to the producer, not the member.
-            let is_refused = has_staged && matches!(response, Response::Failed(_));
-            if is_refused || self.random.u32(..200) == 0 {
+            let is_rejected = has_staged && matches!(response, Response::Failed(_));
+            if is_rejected || self.random.u32(..200) == 0 {
                 client.unanswered();
                 return;
             }
@@ -285,7 +286,7 @@ impl World {
     fn complete_write(&mut self) {
         let (write, _, batch) = self.in_flight.pop_front().unwrap();
         self.log.push(batch);
-        self.give(Input::Written(write));
+        self.handle_input(Input::Written(write));
     }
 
     fn start_client(&mut self) {
@@ -340,7 +341,7 @@ impl World {
         let (a, b) = (partitions("a"), partitions("b"));
         if a + b < 20 {
             self.topics = Arc::new(topics(a + self.random.u32(..2), b + self.random.u32(..2)));
-            self.give(Input::Topics(Arc::clone(&self.topics)));
+            self.handle_input(Input::Topics(Arc::clone(&self.topics)));
         }
     }
 
@@ -373,7 +374,7 @@ impl World {
         if let Some((write, _, _)) = self.in_flight.front() {
             let failed = Input::WriteFailed(*write, ErrorCode::KafkaStorageError);
             self.in_flight.clear();
-            self.give(failed);
+            self.handle_input(failed);
             assert!(self.open.is_empty(), "everybody who waited was told");
             self.restart();
         }
@@ -406,7 +407,7 @@ impl World {
         let topics = Arc::clone(&self.topics);
         self.coordinator
             .loaded(Timestamp(self.now), topics, &mut effects);
-        self.carry_out(effects);
+        self.apply_effects(effects);
     }
 
     /// Checks that no two clients claim the same partition.
@@ -505,9 +506,9 @@ impl World {
             );
             let found = effects.iter().find_map(|effect| match effect {
                 Effect::Respond {
-                    ticket: answered,
+                    ticket: responded,
                     response: Response::Offsets(offsets),
-                } if *answered == ticket => Some(offsets.clone()),
+                } if *responded == ticket => Some(offsets.clone()),
                 _ => None,
             });
             match found {
@@ -518,9 +519,9 @@ impl World {
                 }
             }
             effects.retain(|effect| {
-                !matches!(effect, Effect::Respond { ticket: answered, .. } if *answered == ticket)
+                !matches!(effect, Effect::Respond { ticket: responded, .. } if *responded == ticket)
             });
-            self.carry_out(effects);
+            self.apply_effects(effects);
         }
     }
 
@@ -533,7 +534,7 @@ impl World {
         );
     }
 
-    fn note_migration(&mut self, records: &[Record]) {
+    fn record_migration(&mut self, records: &[Record]) {
         let kind = |record: &Record| (record.key[1], record.value.is_some());
         let has = |wanted| records.iter().any(|record| kind(record) == wanted);
         self.seen.upgrades += usize::from(has((2, false)) && has((5, true)));

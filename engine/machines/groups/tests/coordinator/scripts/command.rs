@@ -261,7 +261,7 @@ fn beat(group: String, words: &[&str], topics: &TopicsImage) -> ConsumerHeartbea
         subscribed_topics: value(words, "topics").map(names),
         subscribed_regex: optional(words, "regex"),
         assignor: optional(words, "assignor"),
-        rights: None,
+        permissions: None,
         owned: value(words, "owned").map(|owned| {
             let mut by_topic: Vec<OwnedPartitions> = Vec::new();
             for each in names(owned) {

@@ -17,7 +17,7 @@
 use bytes::Bytes;
 use millrace_groups::consumer::{
     ClassicMemberPlain, ClassicPlain, ConsumerGroup, ConsumerProtocolAssignment,
-    ConsumerProtocolSubscription, Moment, Outcome, Partitions,
+    ConsumerProtocolSubscription, Outcome, Partitions, RequestContext,
 };
 use millrace_groups::record::MemberState;
 use millrace_groups::{
@@ -60,7 +60,7 @@ impl Scripted for Machine {
         let before = self.group.records();
         let topics = self.topics.clone();
         let settings = self.settings.clone();
-        let moment = Moment {
+        let context = RequestContext {
             now: self.now,
             topics: &topics,
             settings: &settings,
@@ -85,13 +85,13 @@ impl Scripted for Machine {
                 return Vec::new();
             }
             ["expire"] => {
-                let records = self.group.expire(&moment);
+                let records = self.group.expire(&context);
                 return self.show_records(&records);
             }
             ["join" | "beat", ..] => {
                 let request = self.heartbeat(words);
                 let fresh = format!("given-{}", self.now.0);
-                self.group.heartbeat(&moment, &client, &request, &fresh)
+                self.group.heartbeat(&context, &client, &request, &fresh)
             }
             ["commit", member, epoch, ref named @ ..] => {
                 let named = named.first().map(|named| self.partitions(named));
@@ -108,7 +108,7 @@ impl Scripted for Machine {
             ["classic-join", ..] => {
                 let fresh = format!("given-{}", self.now.0);
                 self.group
-                    .join_classic(&moment, &client, &join(words), &fresh)
+                    .join_classic(&context, &client, &join(words), &fresh)
             }
             ["classic-sync", member, generation, ref protocol @ ..] => {
                 let request = SyncGroup {
@@ -120,7 +120,7 @@ impl Scripted for Machine {
                     protocol_name: protocol.first().map(|name| (*name).to_owned()),
                     assignments: Vec::new(),
                 };
-                unrecorded(self.group.sync_classic(&moment, &request))
+                unrecorded(self.group.sync_classic(&context, &request))
             }
             ["classic-beat", member, generation] => {
                 let request = Heartbeat {
@@ -130,21 +130,21 @@ impl Scripted for Machine {
                     instance: None,
                     can_wait: true,
                 };
-                unrecorded(self.group.heartbeat_classic(&moment, &request))
+                unrecorded(self.group.heartbeat_classic(&context, &request))
             }
             ["remove", ref members @ ..] => {
                 let request = LeaveGroup {
                     group: "g".to_owned(),
                     members: members.iter().map(|member| leaving(member)).collect(),
                 };
-                Ok(self.group.leave_group(&moment, &request))
+                Ok(self.group.leave_group(&context, &request))
             }
             ["classic-group", generation, ref members @ ..] => {
                 let plain = ClassicPlain {
                     generation: generation.parse().unwrap(),
                     members: members.iter().map(|member| plain(member)).collect(),
                 };
-                return match ConsumerGroup::from_classic(&moment, "g", &plain) {
+                return match ConsumerGroup::from_classic(&context, "g", &plain) {
                     Ok((group, records)) => {
                         self.group = group;
                         self.shadow = ConsumerGroup::new("g");
@@ -153,8 +153,8 @@ impl Scripted for Machine {
                     Err(failure) => vec![shown_failure(&failure)],
                 };
             }
-            ["to-classic"] => return self.go_classic(&moment),
-            ["describe"] => return self.describe(&moment),
+            ["to-classic"] => return self.go_classic(&context),
+            ["describe"] => return self.describe(&context),
             ["subscribed", topic] => return vec![self.group.is_subscribed_to(topic).to_string()],
             _ => panic!("unknown command {words:?}"),
         };
@@ -162,7 +162,7 @@ impl Scripted for Machine {
             Ok(Outcome { response, records }) => {
                 let mut lines = vec![self.shown_response(&response)];
                 lines.extend(self.show_records(&records));
-                if self.group.should_downgrade(&moment) {
+                if self.group.should_downgrade(&context) {
                     lines.push("all who are left are classic".to_owned());
                 }
                 lines
@@ -195,12 +195,12 @@ impl Machine {
             self.topics.by_id.insert(id, name.to_owned());
         }
         let (topics, settings) = (self.topics.clone(), self.settings.clone());
-        let moment = Moment {
+        let context = RequestContext {
             now: self.now,
             topics: &topics,
             settings: &settings,
         };
-        let records = self.group.topics_changed(&moment);
+        let records = self.group.topics_changed(&context);
         self.show_records(&records)
     }
 
@@ -229,7 +229,7 @@ impl Machine {
             subscribed_regex: text("regex"),
             assignor: text("assignor"),
             owned: owned.or_else(|| joins.then(Vec::new)),
-            rights: None,
+            permissions: None,
         }
     }
 
@@ -242,8 +242,8 @@ impl Machine {
         each.collect()
     }
 
-    fn go_classic(&mut self, moment: &Moment<'_>) -> Vec<String> {
-        let (plain, records) = self.group.to_classic(moment);
+    fn go_classic(&mut self, context: &RequestContext<'_>) -> Vec<String> {
+        let (plain, records) = self.group.to_classic(context);
         let mut lines = vec![format!("generation {}", plain.generation)];
         for member in &plain.members {
             let assignment = ConsumerProtocolAssignment::decode(&member.assignment).unwrap();
@@ -261,8 +261,8 @@ impl Machine {
         lines
     }
 
-    fn describe(&self, moment: &Moment<'_>) -> Vec<String> {
-        let group = self.group.describe(moment.topics, moment.settings);
+    fn describe(&self, context: &RequestContext<'_>) -> Vec<String> {
+        let group = self.group.describe(context.topics, context.settings);
         let mut lines = vec![format!(
             "{} epoch={} target={} {}, next deadline {:?}",
             group.state.name(),

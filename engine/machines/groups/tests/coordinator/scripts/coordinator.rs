@@ -72,26 +72,26 @@ impl Scripted for Machine {
             }
             ["topics", topics @ ..] => {
                 self.topics = Arc::new(command::topics(topics));
-                self.give(now, Input::Topics(Arc::clone(&self.topics)), &mut lines);
+                self.handle_input(now, Input::Topics(Arc::clone(&self.topics)), &mut lines);
             }
-            ["tick"] => self.give(now, Input::Tick, &mut lines),
+            ["tick"] => self.handle_input(now, Input::Tick, &mut lines),
             ["withdraw", ticket] => {
                 let withdrawn = Input::Withdrawn(Ticket(number(ticket)));
-                self.give(now, withdrawn, &mut lines);
+                self.handle_input(now, withdrawn, &mut lines);
             }
             ["hurry", ticket] => {
                 let release = Input::ReleaseHeartbeat(Ticket(number(ticket)));
-                self.give(now, release, &mut lines);
+                self.handle_input(now, release, &mut lines);
             }
             ["hold"] => self.is_holding = true,
             ["written", write] => {
                 let write = WriteId(number(write));
                 self.make_durable(write);
-                self.give(now, Input::Written(write), &mut lines);
+                self.handle_input(now, Input::Written(write), &mut lines);
             }
             ["fail", write, code] => {
                 let code = ErrorCode::from_i16(code.parse().unwrap());
-                self.give(
+                self.handle_input(
                     now,
                     Input::WriteFailed(WriteId(number(write)), code),
                     &mut lines,
@@ -113,7 +113,7 @@ impl Scripted for Machine {
                     client,
                     request,
                 };
-                self.give(now, input, &mut lines);
+                self.handle_input(now, input, &mut lines);
             }
             other => panic!("{other:?} is no command"),
         }
@@ -125,13 +125,13 @@ impl Scripted for Machine {
 }
 
 impl Machine {
-    fn give(&mut self, now: Timestamp, input: Input, lines: &mut Vec<String>) {
+    fn handle_input(&mut self, now: Timestamp, input: Input, lines: &mut Vec<String>) {
         let mut effects = Vec::new();
         self.coordinator.handle(now, input, &mut effects);
-        self.carry_out(now, effects, lines);
+        self.execute(now, effects, lines);
     }
 
-    fn carry_out(&mut self, now: Timestamp, effects: Vec<Effect>, lines: &mut Vec<String>) {
+    fn execute(&mut self, now: Timestamp, effects: Vec<Effect>, lines: &mut Vec<String>) {
         let mut last = None;
         for effect in effects {
             lines.extend(show::effect(&effect, &mut self.names, &self.topics));
@@ -142,7 +142,7 @@ impl Machine {
         }
         if let Some(write) = last.filter(|_| !self.is_holding) {
             self.make_durable(write);
-            self.give(now, Input::Written(write), lines);
+            self.handle_input(now, Input::Written(write), lines);
         }
     }
 
@@ -167,7 +167,7 @@ impl Machine {
         let mut effects = Vec::new();
         let topics = Arc::clone(&self.topics);
         self.coordinator.loaded(now, topics, &mut effects);
-        self.carry_out(now, effects, lines);
+        self.execute(now, effects, lines);
     }
 
     fn check_replay(&self) {

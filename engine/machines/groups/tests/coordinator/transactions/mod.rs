@@ -11,7 +11,7 @@ mod world;
 
 use crate::coordinator::log;
 use millrace_groups::planted::{Planted, plant};
-use world::{Seen, World};
+use world::{EventCounts, World};
 
 const SEEDS: u64 = 30;
 const STEPS: usize = 400;
@@ -46,9 +46,9 @@ fn memory_and_log_match_the_model() {
         println!("seed {seed}");
         seen.push(std::mem::take(&mut run(*seed).0.seen));
     }
-    let sum = |times: fn(&Seen) -> usize| seen.iter().map(times).sum::<usize>();
+    let sum = |times: fn(&EventCounts) -> usize| seen.iter().map(times).sum::<usize>();
     if seeds.len() > 1 {
-        let least = [
+        let min = [
             sum(|seen| seen.restarts),
             sum(|seen| seen.checkpoints),
             sum(|seen| seen.cut_off),
@@ -56,8 +56,8 @@ fn memory_and_log_match_the_model() {
             sum(|seen| seen.moved),
             sum(|seen| seen.overtaken),
         ];
-        let is_enough = least.iter().all(|times| *times > 5 * seeds.len());
-        assert!(is_enough, "the runs tried too little: {least:?}");
+        let is_enough = min.iter().all(|times| *times > 5 * seeds.len());
+        assert!(is_enough, "the runs tried too little: {min:?}");
     }
 }
 

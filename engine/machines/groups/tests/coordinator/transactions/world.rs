@@ -41,12 +41,12 @@ pub(crate) struct World {
     before: Option<CommitOffset>,
     oracle: Oracle,
     pub(crate) trace: Vec<String>,
-    pub(crate) seen: Seen,
+    pub(crate) seen: EventCounts,
 }
 
 /// Event counts, which let a test check its coverage.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct EventCounts {
     pub(crate) restarts: usize,
     pub(crate) checkpoints: usize,
     pub(crate) cut_off: usize,
@@ -77,7 +77,7 @@ impl World {
             before: None,
             oracle: Oracle::default(),
             trace: Vec::new(),
-            seen: Seen::default(),
+            seen: EventCounts::default(),
         };
         world.load();
         world
@@ -178,7 +178,7 @@ impl World {
         let group = self.any_group();
         let key = self.any_key(group);
         let known = self.keys_of(|(of, ..)| *of == group);
-        let answer = match known.is_empty() {
+        let response = match known.is_empty() {
             true => failed(ErrorCode::GroupIdNotFound),
             false => Response::OffsetsDeleted(vec![ErrorCode::None]),
         };
@@ -187,19 +187,19 @@ impl World {
             group: group.to_owned(),
             partitions: vec![(key.1.to_owned(), key.2)],
         };
-        self.write(request, answer, removed.as_slice());
+        self.write(request, response, removed.as_slice());
     }
 
     fn delete_group(&mut self) {
         let group = self.any_group();
         let known = self.keys_of(|(of, ..)| *of == group);
-        let answer = match known.is_empty() {
+        let response = match known.is_empty() {
             true => failed(ErrorCode::GroupIdNotFound),
             false => Response::Done,
         };
         let removed: Vec<Event> = known.into_iter().map(Event::Remove).collect();
         let group = group.to_owned();
-        self.write(Request::Delete { group }, answer, &removed);
+        self.write(Request::Delete { group }, response, &removed);
     }
 
     /// Deletes a topic, or recreates it once the deletion is durable.
@@ -211,7 +211,7 @@ impl World {
             self.complete_writes(self.in_flight.len());
             self.topics = Arc::new(topics(TOPICS.len()));
         }
-        let appended = self.give(Input::Topics(Arc::clone(&self.topics)));
+        let appended = self.handle_input(Input::Topics(Arc::clone(&self.topics)));
         self.topics_are_gone(appended);
     }
 
@@ -219,8 +219,8 @@ impl World {
     /// interrupt it.
     fn checkpoint(&mut self) {
         self.complete_writes(self.in_flight.len());
-        let most = self.random.usize(1..5);
-        let parts = log::parts(self.coordinator.snapshot(), most);
+        let max = self.random.usize(1..5);
+        let parts = log::parts(self.coordinator.snapshot(), max);
         let written = match self.random.bool() {
             true => parts.len(),
             false => self.random.usize(..=parts.len()),
@@ -256,7 +256,7 @@ impl World {
         let topics = Arc::clone(&self.topics);
         self.coordinator
             .loaded(Timestamp(self.now), topics, &mut effects);
-        let appended = self.carry_out(effects);
+        let appended = self.apply_effects(effects);
         self.topics_are_gone(appended);
     }
 
@@ -273,7 +273,7 @@ impl World {
                 .map(|(key, _)| *key)
                 .filter(|key| !oracle.is_pending(*key))
                 .collect();
-            let appended = self.give(Input::Tick);
+            let appended = self.handle_input(Input::Tick);
             let expired = self.remove(appended);
             assert!(
                 expired.is_subset(&may_expire),
@@ -308,7 +308,7 @@ impl World {
             let is_empty = offset.committed.is_none() && offset.error == ErrorCode::None;
             !is_of_all || !is_empty
         };
-        let answer = Response::Offsets(described.filter(is_reported).collect());
+        let response = Response::Offsets(described.filter(is_reported).collect());
         let named = keys.iter().map(|key| (key.1.to_owned(), vec![key.2]));
         let request = Request::FetchOffsets(FetchOffsets {
             group: group.to_owned(),
@@ -318,7 +318,7 @@ impl World {
             require_stable,
         });
         let needs = self.oracle.writes_of(group);
-        let appended = self.call(request, answer, needs);
+        let appended = self.call(request, response, needs);
         assert_eq!(appended, [], "reading changes nothing");
     }
 
@@ -338,38 +338,38 @@ impl World {
     }
 
     /// Sends a request that changes offsets. A request without effect must write nothing.
-    fn write(&mut self, request: Request, answer: Response, events: &[Event]) {
+    fn write(&mut self, request: Request, response: Response, events: &[Event]) {
         let write = self.durable + self.in_flight.len() as u64;
         let needs = write + u64::from(!events.is_empty());
         let needs = if events.is_empty() { 0 } else { needs };
-        let appended = self.call(request, answer, needs);
+        let appended = self.call(request, response, needs);
         assert_eq!(appended.len(), usize::from(!events.is_empty()));
         for event in events {
             self.oracle.append(write, *event, self.now);
         }
     }
 
-    fn call(&mut self, request: Request, answer: Response, needs: u64) -> Vec<(u64, LogBatch)> {
+    fn call(&mut self, request: Request, response: Response, needs: u64) -> Vec<(u64, LogBatch)> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.waiting.insert(ticket, (answer, needs));
-        self.give(Input::Request {
+        self.waiting.insert(ticket, (response, needs));
+        self.handle_input(Input::Request {
             ticket,
             client: Client::default(),
             request,
         })
     }
 
-    fn give(&mut self, input: Input) -> Vec<(u64, LogBatch)> {
+    fn handle_input(&mut self, input: Input) -> Vec<(u64, LogBatch)> {
         self.trace.push(format!("{} {input:?}", self.now));
         let mut effects = Vec::new();
         let now = Timestamp(self.now);
         self.coordinator.handle(now, input, &mut effects);
-        self.carry_out(effects)
+        self.apply_effects(effects)
     }
 
     /// Applies the effects and returns the appended batches with their numbers.
-    fn carry_out(&mut self, effects: Vec<Effect>) -> Vec<(u64, LogBatch)> {
+    fn apply_effects(&mut self, effects: Vec<Effect>) -> Vec<(u64, LogBatch)> {
         let mut appended = Vec::new();
         for effect in effects {
             self.trace.push(format!("{} {effect:?}", self.now));
@@ -380,8 +380,8 @@ impl World {
                     self.in_flight.push_back((write, batch));
                 }
                 Effect::Respond { ticket, response } => {
-                    let (answer, needs) = self.waiting.remove(&ticket).unwrap();
-                    assert_eq!(response, answer);
+                    let (reply, needs) = self.waiting.remove(&ticket).unwrap();
+                    assert_eq!(response, reply);
                     assert!(self.durable >= needs, "{response:?} is not durable");
                 }
                 Effect::SendShareChanges { .. } => panic!("the model has no share groups"),
@@ -395,7 +395,7 @@ impl World {
         for _ in 0..count {
             let (write, _) = self.in_flight[0];
             self.make_durable(1);
-            self.give(Input::Written(write));
+            self.handle_input(Input::Written(write));
         }
     }
 

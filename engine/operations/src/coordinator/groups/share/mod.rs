@@ -91,14 +91,14 @@ pub(super) fn placement(shard: &Rc<Shard>) -> Box<Placement> {
 /// Raises the feature level before the first share group or Streams group is stored. Returns the
 /// response if that fails.
 pub(super) async fn enable(shard: &Shard) -> Option<Response> {
-    let refusal = shard.require_feature_level(QUEUES).await.err()?;
-    Some(match refusal.code {
+    let rejection = shard.require_feature_level(QUEUES).await.err()?;
+    Some(match rejection.code {
         ErrorCode::FeatureUpdateFailed | ErrorCode::UnsupportedVersion => {
             Response::Failed(Failure {
                 code: ErrorCode::UnsupportedVersion,
-                message: Some(refusal.message),
+                message: Some(rejection.message),
             })
         }
-        _ => failed(refusal),
+        _ => failed(rejection),
     })
 }

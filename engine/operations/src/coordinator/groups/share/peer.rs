@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_groups::share::{STATE_CHANGE_TIMEOUT_MS, ShareOperation, StartOffset};
 use millrace_groups::{self as groups, Client};
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::peers::unexpected_response;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
@@ -50,7 +50,7 @@ impl TypedRequest for ShareRequest {
         }
     }
 
-    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerResponse, Refusal>> {
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<PeerResponse, Rejection>> {
         Box::pin(async move { serve(shard, &self.0, self.1).await })
     }
 }
@@ -162,28 +162,28 @@ pub(crate) async fn call_leader(
     group: &str,
     request: PeerRequest,
     count: usize,
-) -> Vec<Result<Option<Statistics>, Refusal>> {
-    let refusal = match leader {
-        None => Refusal::new(
+) -> Vec<Result<Option<Statistics>, Rejection>> {
+    let rejection = match leader {
+        None => Rejection::new(
             ErrorCode::LeaderNotAvailable,
             "the partition currently has no leader",
         ),
         Some(leader) => match call(shard, leader, ShareRequest(group.to_owned(), request)).await {
             Ok(response) if response.results.len() == count => {
-                let refusal = |(code, message): (i16, String)| {
-                    Refusal::new(ErrorCode::from_i16(code), message)
+                let rejection = |(code, message): (i16, String)| {
+                    Rejection::new(ErrorCode::from_i16(code), message)
                 };
                 return response
                     .results
                     .into_iter()
-                    .map(|it| it.map_err(refusal))
+                    .map(|it| it.map_err(rejection))
                     .collect();
             }
             Ok(_) => unexpected_response(leader, "it returned the wrong number of results"),
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         },
     };
-    vec![Err(refusal); count]
+    vec![Err(rejection); count]
 }
 
 /// Sends a request to the group's coordinator.
@@ -191,14 +191,14 @@ pub(crate) async fn call_coordinator(
     shard: &Rc<Shard>,
     group: &str,
     request: PeerRequest,
-) -> Result<PeerResponse, Refusal> {
+) -> Result<PeerResponse, Rejection> {
     let coordinator = Groups::of(shard).coordinator_of(group).await?;
     let response = call(shard, coordinator, ShareRequest(group.to_owned(), request)).await;
-    response.map_err(|refusal| match refusal.code {
+    response.map_err(|rejection| match rejection.code {
         ErrorCode::BrokerNotAvailable => {
-            Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message)
+            Rejection::new(ErrorCode::CoordinatorNotAvailable, rejection.message)
         }
-        _ => refusal,
+        _ => rejection,
     })
 }
 
@@ -206,7 +206,7 @@ async fn serve(
     shard: &Rc<Shard>,
     group: &str,
     request: PeerRequest,
-) -> Result<PeerResponse, Refusal> {
+) -> Result<PeerResponse, Rejection> {
     let operation = match request {
         PeerRequest::ChangeState(changes) => {
             let changes = changes
@@ -242,7 +242,7 @@ async fn serve(
         operation,
     };
     match Groups::of(shard).call(Client::default(), request).await {
-        groups::Response::Failed(failure) => Err(Refusal::new(
+        groups::Response::Failed(failure) => Err(Rejection::new(
             failure.code,
             failure.message.unwrap_or_default(),
         )),
@@ -262,7 +262,7 @@ async fn serve(
 }
 
 fn leader_response(
-    results: impl Iterator<Item = Result<Option<Statistics>, Refusal>>,
+    results: impl Iterator<Item = Result<Option<Statistics>, Rejection>>,
 ) -> PeerResponse {
     let results = results.map(|result| result.map_err(|it| (it.code as i16, it.message)));
     PeerResponse {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use millrace_groups::share::{PendingChange, StateChange};
 use millrace_model::{BrokerId, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::shard::{Shard, topic_settings_of};
@@ -30,13 +30,13 @@ pub(super) async fn run(shard: Rc<Shard>, changes: ShareChanges) {
         if failures == 0 {
             warn_of_short_retention(&shard, &changes.group, &pending);
         }
-        let Err(refusal) = round(&shard, &changes, pending).await else {
+        let Err(rejection) = round(&shard, &changes, pending).await else {
             failures = 0;
             continue;
         };
         failures += 1;
         if failures % ROUNDS_PER_WARNING == 0 {
-            millrace_log::warn!(group = ?changes.group, %refusal, "a partition leader has not committed a share group's state; retrying");
+            millrace_log::warn!(group = ?changes.group, refusal = %rejection, "a partition leader has not committed a share group's state; retrying");
         }
         sleep((RETRY_PAUSE * failures).min(MAX_RETRY_PAUSE)).await;
     }
@@ -47,7 +47,7 @@ async fn round(
     shard: &Rc<Shard>,
     changes: &ShareChanges,
     pending: Vec<PendingChange>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let required = topics(&pending)
         .into_iter()
         .map(|topic| shard.require_share_state(topic));
@@ -63,7 +63,7 @@ async fn send(
     changes: &ShareChanges,
     leader: Option<BrokerId>,
     pending: Vec<PendingChange>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let entries = pending.iter().map(|it| {
         let start = match it.change {
             StateChange::Initialize(start) => Some(start.into()),

@@ -5,12 +5,12 @@
 
 use std::num::NonZeroU32;
 
-use millrace_console::answers::{Access, Rule, User};
-use millrace_console::{commands, sentences};
+use millrace_console::responses::{Access, Rule, User};
+use millrace_console::{commands, summaries};
 use millrace_model::ErrorCode;
 use millrace_operations::operations::users::Role;
 use millrace_operations::operations::{Intent, logins, rules, users};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, AclFilter, CredentialChange, Operation, PatternType, Permission, ResourceType,
 };
@@ -64,7 +64,7 @@ struct AclFields {
     host: String,
 }
 
-pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let names = users::names(shard, &caller)?;
     let found = rules::find(shard, &caller, &AclFilter::ALL)?;
@@ -80,7 +80,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
         })
     };
     let known = names.iter().take(MAX_LISTED).map(user);
-    let known: Result<_, Refusal> = known.collect();
+    let known: Result<_, Rejection> = known.collect();
     Ok(json(&Access {
         logins: shard.access().requires_logins(),
         rules_hold: shard.access().rules().is_some(),
@@ -143,7 +143,7 @@ pub(super) async fn delete_user(request: &Request<'_>) -> ApiResult {
 pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
     // This applies the validation of the other protocols.
     let acl = rule_from_wire(&rule_to_wire(&parse_acl(authorized_body(request)?)?))?;
-    let command = commands::acl("add", in_words(&acl));
+    let command = commands::acl("add", describe(&acl));
     if intent(request) == Intent::Make {
         rules::exchange(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;
     }
@@ -158,12 +158,12 @@ pub(super) async fn remove_acl(request: &Request<'_>) -> ApiResult {
         let removed =
             rules::exchange(request.shard, &request.caller(), filters, Vec::new()).await?;
         if removed.iter().all(Vec::is_empty) {
-            return Err(Refusal::new(ErrorCode::ResourceNotFound, "there is no such ACL").into());
+            return Err(Rejection::new(ErrorCode::ResourceNotFound, "there is no such ACL").into());
         }
     }
     Ok(json(&done(
         request,
-        commands::acl("remove", in_words(&acl)),
+        commands::acl("remove", describe(&acl)),
     )))
 }
 
@@ -183,10 +183,10 @@ fn secret(password: String) -> Result<Secret, Problem> {
 }
 
 /// Derives the stored credentials on a blocking thread.
-async fn credentials(password: Secret) -> Result<Vec<CredentialChange>, Refusal> {
+async fn credentials(password: Secret) -> Result<Vec<CredentialChange>, Rejection> {
     let [Ok(one), Ok(other)] = [logins::nonce(), logins::nonce()] else {
         let message = "cannot obtain random bytes from the system";
-        return Err(Refusal::new(ErrorCode::UnknownServerError, message));
+        return Err(Rejection::new(ErrorCode::UnknownServerError, message));
     };
     let iterations = NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default is not zero");
     Ok(blocking(move || for_every_mechanism(&password, [one, other], iterations)).await)
@@ -215,8 +215,8 @@ fn one_of<T: Copy + ToString>(all: &[T], field: &str, text: &str) -> Result<T, P
     }
 }
 
-fn in_words(acl: &Acl) -> sentences::Rule<'_> {
-    sentences::Rule {
+fn describe(acl: &Acl) -> summaries::Rule<'_> {
+    summaries::Rule {
         principal: &acl.principal,
         is_allowed: acl.permission == Permission::Allow,
         operation: acl.operation.name(),
@@ -229,7 +229,7 @@ fn in_words(acl: &Acl) -> sentences::Rule<'_> {
 
 fn rule(acl: &Acl) -> Rule {
     Rule {
-        text: sentences::rule(in_words(acl)),
+        text: summaries::rule(describe(acl)),
         principal: acl.principal.clone(),
         permission: acl.permission.name(),
         operation: acl.operation.name(),

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use millrace_console::answers::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::commands;
 use millrace_console::record::{LISTED_BYTES, Long};
+use millrace_console::responses::{Done, ProducedRecord, Reset, ResetRow};
 use millrace_console::time;
 use millrace_model::text::unhex;
 use millrace_model::{
@@ -20,7 +20,7 @@ use millrace_operations::operations::records::Position;
 use millrace_operations::operations::settings::{Change, Resource, Subject};
 use millrace_operations::operations::topic_settings;
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_shard::clock;
 use serde::Deserialize;
@@ -330,8 +330,8 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     let reading = match cluster_queries.group(&caller, group).await {
         Ok((reading, ..)) => Some(reading),
         // Committing offsets creates the group.
-        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => None,
-        Err(refusal) => return Err(refusal.into()),
+        Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => None,
+        Err(rejection) => return Err(rejection.into()),
     };
     let members = reading.as_ref().map_or(0, |it| it.size);
     let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
@@ -358,7 +358,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         .find(&caller, everywhere(Position::Latest))
         .await;
     let places = reading.iter().flat_map(|reading| &reading.places);
-    let places = places.filter(|place| place.topic == *topic.name);
+    let places = places.filter(|progress| progress.topic == *topic.name);
     let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
     let (mut rows, mut pace) = (Vec::with_capacity(partitions.len()), shard.pace());
     for ((partition, found), end) in partitions.iter().zip(found).zip(ends) {
@@ -367,7 +367,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         let to = found?.unwrap_or(end);
         if to > end {
             let message = format!("partition {partition} ends at {end}");
-            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
+            return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message).into());
         }
         rows.push(ResetRow {
             topic: topic.name.to_string(),
@@ -411,7 +411,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     }
     if members > 0 {
         let message = format!("the group has {members} members");
-        return Err(Refusal::new(ErrorCode::NonEmptyGroup, message).into());
+        return Err(Rejection::new(ErrorCode::NonEmptyGroup, message).into());
     }
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
@@ -425,7 +425,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         .await?;
     if let Some(code) = codes.into_iter().find(|code| *code != ErrorCode::None) {
         let message = "not all offsets were committed; check the group's offsets";
-        return Err(Refusal::new(code, message).into());
+        return Err(Rejection::new(code, message).into());
     }
     Ok(json(&Reset {
         done: done(request, Some(command)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_config::config::{KafkaListener, ListenerProtocol};
-use millrace_console::answers::{
+use millrace_console::responses::{
     Acknowledged, Broker, Changes, Cluster, Listener, Missing, Move, Rates,
 };
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
@@ -14,7 +14,7 @@ use millrace_operations::observe;
 use millrace_operations::operations;
 use millrace_operations::operations::broker_settings;
 use millrace_operations::operations::disk::{self, DiskUse};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_security::rules::Resource;
 use millrace_shard::audit::Change;
@@ -24,7 +24,7 @@ use millrace_shard::shard::Shard;
 use super::{ApiResult, Problem, Request, cluster_problems, json};
 use crate::http::console::Brokers;
 
-pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let (shard, console) = (request.shard, request.console);
     let status = operations::cluster::status(shard, &request.caller()).await?;
     let summary = console.cluster_summary().await;
@@ -172,11 +172,11 @@ fn is_silent(brokers: &Brokers, broker: BrokerId) -> bool {
 
 /// Returns the throughput of the selected brokers since an earlier sample, or `None` if there is
 /// only one sample.
-fn rates(brokers: &Brokers, wanted: impl Fn(BrokerId) -> bool) -> Option<Rates> {
+fn rates(brokers: &Brokers, requested: impl Fn(BrokerId) -> bool) -> Option<Rates> {
     let (age, earlier) = brokers.earlier.as_ref()?;
     let seconds = age.as_secs_f64();
     // Subtraction saturates because a restarted broker's counters start from zero.
-    let pairs = brokers.now.iter().filter(|(id, _)| wanted(**id));
+    let pairs = brokers.now.iter().filter(|(id, _)| requested(**id));
     let pairs = pairs.filter_map(|(id, now)| Some((now, earlier.get(id)?)));
     let pairs: Vec<(&AboutBroker, &AboutBroker)> = pairs.collect();
     let rate = |of: fn(&AboutBroker) -> u64| {
@@ -213,14 +213,19 @@ fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
 pub(super) fn missing(shard: &Shard, failed_brokers: &[FailedBroker]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
     let mut all: BTreeMap<BrokerId, Missing> = BTreeMap::new();
-    for FailedBroker { broker, why, .. } in failed_brokers {
+    for FailedBroker {
+        broker,
+        why: reason,
+        ..
+    } in failed_brokers
+    {
         let endpoint = cluster.broker(*broker);
         let endpoint = endpoint.and_then(|broker| broker.endpoint(QUIC_LISTENER));
         all.entry(*broker).or_insert_with(|| Missing {
             broker: Some(broker.0),
             address: endpoint.map(|it| address(&it.host, it.port)),
             partitions: None,
-            why: why.clone(),
+            why: reason.clone(),
         });
     }
     all.into_values().collect()
@@ -254,12 +259,12 @@ pub(super) async fn changes(request: &Request<'_>) -> ApiResult {
     }))
 }
 
-fn describe_change(broker: BrokerId, change: Change) -> millrace_console::answers::Change {
+fn describe_change(broker: BrokerId, change: Change) -> millrace_console::responses::Change {
     let user = change.principal.map(|it| match it.strip_prefix("User:") {
         Some(user) => user.to_owned(),
         None => it,
     });
-    millrace_console::answers::Change {
+    millrace_console::responses::Change {
         at_ms: change.at_ms,
         user: user.filter(|user| user != "ANONYMOUS"),
         address: change.address,
@@ -307,7 +312,7 @@ pub(super) async fn settings(request: &Request<'_>) -> ApiResult {
             .await?
     } else {
         let message = format!("there is no broker {broker}");
-        return Err(Refusal::new(ErrorCode::ResourceNotFound, message).into());
+        return Err(Rejection::new(ErrorCode::ResourceNotFound, message).into());
     };
     let mut brokers: Vec<_> = others
         .into_iter()

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_console::answers::{Broker, ClusterProblem, Severity};
 use millrace_console::commands;
 use millrace_console::health::{
-    Coverage, Facts, Finding, Level, LongTransactions, Member, Subject,
+    ClusterSnapshot, Coverage, Finding, Level, LongTransactions, Member, Subject,
 };
-use millrace_console::sentences::{self, PartitionProblem, counted};
+use millrace_console::responses::{Broker, ClusterProblem, Severity};
+use millrace_console::summaries::{self, PartitionProblem, counted};
 use millrace_controller::ControllerStatus;
 use millrace_operations::observe::{ClusterSummary, TopicFilter, UnhealthyTopic};
 use millrace_replication::cluster::{self, BrokerState, Operation};
@@ -57,7 +57,7 @@ pub(super) fn findings(
     if let Some(single) = &mut single_replicas {
         single.examples.retain(|name| may_describe(name));
     }
-    let facts = Facts {
+    let facts = ClusterSnapshot {
         responder: shard.broker(),
         controller: status.quorum.leader,
         voters: status.quorum.membership.voters.iter().copied().collect(),
@@ -184,7 +184,7 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
             };
             let count = topics.iter().map(|it| it.count).sum();
             let partitions = topics.iter().map(|it| it.partitions).sum();
-            let text = sentences::partition_problem(&names, problem, count, partitions);
+            let text = summaries::partition_problem(&names, problem, count, partitions);
             all.push(ClusterProblem {
                 page: Some("topics"),
                 ..cluster_problem(severity, text, "millctl cluster health")
@@ -193,7 +193,7 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
         }
         for topic in topics {
             let text =
-                sentences::partition_problem(&topic.name, problem, topic.count, topic.partitions);
+                summaries::partition_problem(&topic.name, problem, topic.count, topic.partitions);
             all.push(ClusterProblem {
                 topic: Some(topic.name.to_string()),
                 ..cluster_problem(severity, text, commands::describe_topic(&topic.name))

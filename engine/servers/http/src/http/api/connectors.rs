@@ -15,7 +15,7 @@ use millrace_net::http::Reply;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::{elapsed, now};
 use millrace_security::rules::Resource;
-use millrace_shard::notice::Notice;
+use millrace_shard::notice::Notify;
 use millrace_shard::tls_client::{HttpClient, detached};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -40,7 +40,7 @@ type Listing = Result<String, String>;
 pub(in crate::http) struct ConnectWorker {
     latest: RefCell<Option<(Instant, Listing)>>,
     is_downloading: Cell<bool>,
-    downloaded: Notice,
+    downloaded: Notify,
 }
 
 #[derive(Deserialize)]
@@ -69,15 +69,15 @@ struct Task {
     worker_id: Option<String>,
 }
 
-pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
         .may(Operation::Describe, Resource::CLUSTER)?;
     let Some(url) = request.shard.config().connect_url.0.clone() else {
         return Ok(super::json(&json!({"configured": false, "connectors": []})));
     };
-    let body = listing(request.console, &url).await.map_err(|why| {
-        let message = format!("Kafka Connect is unavailable: {why}");
+    let body = listing(request.console, &url).await.map_err(|reason| {
+        let message = format!("Kafka Connect is unavailable: {reason}");
         Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::UnknownServerError,

@@ -9,7 +9,7 @@ use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::join;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 
 use super::problem::Problem;
 use super::{ApiResult, Request, json};
@@ -17,9 +17,9 @@ use super::{ApiResult, Request, json};
 const DEFAULT_SECONDS: u64 = 2;
 
 /// Maximum number of brokers queried concurrently.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
-pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
         .may(Operation::Describe, Resource::CLUSTER)?;
@@ -34,7 +34,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     sleep(Duration::from_secs(seconds)).await;
     let after = sample_all(request).await;
     Ok(json(
-        &beside(usize::MAX, move || diagnose(&before, &after)).await,
+        &offload(usize::MAX, move || diagnose(&before, &after)).await,
     ))
 }
 
@@ -44,7 +44,10 @@ async fn sample_all(request: &Request<'_>) -> Samples {
     let samples = brokers
         .into_iter()
         .map(|id| async move { (id.0, sample(request, id).await) });
-    join::all(samples, AT_A_TIME).await.into_iter().collect()
+    join::all(samples, MAX_CONCURRENCY)
+        .await
+        .into_iter()
+        .collect()
 }
 
 /// Returns a broker's sample without the topics and groups that the caller may not describe.
@@ -54,12 +57,12 @@ async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample,
         page.map_err(|error| error.to_string())?.text
     } else {
         let text = request.console.cluster_queries.observed(broker, PATH).await;
-        text.map_err(|refusal| match refusal.code {
+        text.map_err(|rejection| match rejection.code {
             ErrorCode::InvalidRequest => "it runs an older release".to_owned(),
-            _ => refusal.message,
+            _ => rejection.message,
         })?
     };
-    let parsed = beside(text.len(), move || serde_json::from_str(&text)).await;
+    let parsed = offload(text.len(), move || serde_json::from_str(&text)).await;
     let mut sample: BrokerSample = parsed.map_err(|error| format!("invalid sample: {error}"))?;
     let (caller, mut pace) = (request.caller(), request.shard.pace());
     for shard in &mut sample.shards {

@@ -7,18 +7,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use millrace_console::answers::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::record::Long;
-use millrace_console::sentences::{self, Worst};
+use millrace_console::responses::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
+use millrace_console::summaries::{self, Worst};
 use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, speeds};
 use millrace_model::BrokerId;
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::collections::HashMap;
 use millrace_shard::clock;
-use millrace_shard::shard::pace::{Pace, beside, discard};
+use millrace_shard::shard::pace::{Pace, discard, offload};
 
 use super::problem::Problem;
 use super::{ApiResult, Request, cluster, json, queues, transactions};
@@ -66,29 +66,33 @@ impl AllGroups {
     /// Frees the groups off the shard's thread, unless a request still uses them.
     fn discard(self: Rc<Self>) {
         if let Some(Self { readings, .. }) = Rc::into_inner(self) {
-            let places: usize = readings.iter().map(|it| it.places.len()).sum();
-            discard(readings.len() + places, readings);
+            let partitions: usize = readings.iter().map(|it| it.places.len()).sum();
+            discard(readings.len() + partitions, readings);
         }
     }
 }
 
 impl SeenGroups {
     /// Records a lag sample for a group's partition and returns the recent samples.
-    fn look(&self, group: &str, place: &PartitionProgress, now: i64) -> Vec<Sample> {
-        let Some(stable_end) = place.end else {
+    fn sample_lag(&self, group: &str, partition: &PartitionProgress, now: i64) -> Vec<Sample> {
+        let Some(stable_end) = partition.end else {
             return Vec::new();
         };
-        let end = place.log.map_or(stable_end.0, |log| log.end);
-        let waits = place.committed.is_some_and(|committed| committed.0 < end);
-        let look = Sample {
+        let end = partition.log.map_or(stable_end.0, |log| log.end);
+        let waits = partition
+            .committed
+            .is_some_and(|committed| committed.0 < end);
+        let check = Sample {
             at: now,
-            committed: place.committed.map(|offset| offset.0),
-            start: place.log.map_or(0, |log| log.start),
+            committed: partition.committed.map(|offset| offset.0),
+            start: partition.log.map_or(0, |log| log.start),
             stable_end: stable_end.0,
             end,
             behind_ms: match waits {
-                true => place.next_at.map(|made| now.saturating_sub(made.0).max(0)),
-                false => place.committed.map(|_| 0),
+                true => partition
+                    .next_at
+                    .map(|created| now.saturating_sub(created.0).max(0)),
+                false => partition.committed.map(|_| 0),
             },
         };
         let mut samples = self.samples.borrow_mut();
@@ -96,32 +100,36 @@ impl SeenGroups {
             self.swept_ms.set(now);
             samples.retain(|_, samples| samples.back().is_some_and(|it| now - it.at < OLDEST_MS));
         }
-        let key = (group.to_owned(), place.topic.clone(), place.partition);
+        let key = (
+            group.to_owned(),
+            partition.topic.clone(),
+            partition.partition,
+        );
         if samples.len() >= MAX_KEPT && !samples.contains_key(&key) {
-            return vec![look];
+            return vec![check];
         }
         let kept = samples.entry(key).or_default();
         kept.retain(|it| now - it.at < OLDEST_MS);
         let mut all: Vec<Sample> = kept.iter().copied().collect();
         if all.last().is_none_or(|last| now - last.at >= APART_MS) {
-            kept.push_back(look);
+            kept.push_back(check);
             if kept.len() > SAMPLES {
                 kept.pop_front();
             }
         } else {
             all.pop();
         }
-        all.push(look);
+        all.push(check);
         all.drain(..all.len().saturating_sub(SAMPLES));
         all
     }
 }
 
 /// Returns all groups visible to the user, from the cache if it is fresh.
-pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal> {
+pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejection> {
     let seen = &request.console.groups;
     if let Some(reported) = &*seen.all.borrow()
-        && reported.visitor.has_rights_of(request.visitor)
+        && reported.visitor.has_permissions_of(request.visitor)
         && millrace_runtime::elapsed(reported.since) < AGE
     {
         return Ok(Rc::clone(&reported.groups));
@@ -148,12 +156,15 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Refusal>
 }
 
 /// Returns the groups that consume a topic or have committed offsets for it.
-pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Refusal> {
+pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Rejection> {
     let all = all(request).await?;
     let (mut names, mut pace) = (Vec::new(), request.shard.pace());
     for reading in &all.readings {
         let queue = all.queues.get(&reading.group);
-        if reading.places.iter().any(|place| place.topic == topic)
+        if reading
+            .places
+            .iter()
+            .any(|partition| partition.topic == topic)
             || queue.is_some_and(|it| it.topics.contains(topic))
         {
             names.push(reading.group.clone());
@@ -170,12 +181,12 @@ pub(super) async fn read_by(
     topic: &str,
     partition: u32,
     offset: u64,
-) -> Result<Vec<ReadBy>, Refusal> {
+) -> Result<Vec<ReadBy>, Rejection> {
     let all = all(request).await?;
     let read_by = |reading: &GroupSummary| {
-        let mut places = reading.places.iter();
-        let place = places.find(|it| it.topic == topic && it.partition == partition)?;
-        let committed = place.committed?;
+        let mut partitions = reading.places.iter();
+        let progress = partitions.find(|it| it.topic == topic && it.partition == partition)?;
+        let committed = progress.committed?;
         Some(ReadBy {
             group: reading.group.clone(),
             committed: Long(committed.0),
@@ -212,7 +223,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     }
     let total = rows.len();
     let after = request.query.value("after").map(str::to_owned);
-    let (from, page) = beside(total, move || page(rows, after.as_deref(), limit)).await;
+    let (from, page) = offload(total, move || page(rows, after.as_deref(), limit)).await;
     let last = page.last().filter(|_| from + page.len() < total);
     Ok(json(&Groups {
         total,
@@ -227,17 +238,20 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
 fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<Group>) {
     let late = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
     rows.sort_by(|a, b| (late(a), &a.group).cmp(&(late(b), &b.group)));
-    let place = after.and_then(|after| rows.iter().position(|row| row.group == after));
-    let from = place.map_or(0, |place| place + 1);
+    let partition = after.and_then(|after| rows.iter().position(|row| row.group == after));
+    let from = partition.map_or(0, |partition| partition + 1);
     (from, rows.into_iter().skip(from).take(limit).collect())
 }
 
 async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut Pace<'_>) -> Group {
-    let look = |place| {
-        let samples = request.console.groups.look(&group.group, place, now);
+    let check = |partition| {
+        let samples = request
+            .console
+            .groups
+            .sample_lag(&group.group, partition, now);
         (!samples.is_empty()).then_some(samples)
     };
-    let samples: Vec<Vec<Sample>> = pace.filter_map(&group.places, look).await;
+    let samples: Vec<Vec<Sample>> = pace.filter_map(&group.places, check).await;
     let last = || samples.iter().filter_map(|samples| samples.last());
     let verdicts = samples
         .iter()
@@ -249,8 +263,8 @@ async fn row(request: &Request<'_>, group: &GroupSummary, now: i64, pace: &mut P
         protocol: group.protocol.clone(),
         members: group.size,
         lag: last().map(Sample::lag).reduce(|sum, lag| sum + lag),
-        unread_partitions: last().filter(|look| look.is_unread()).count(),
-        behind_ms: last().filter_map(|look| look.behind_ms).max(),
+        unread_partitions: last().filter(|check| check.is_unread()).count(),
+        behind_ms: last().filter_map(|check| check.behind_ms).max(),
         verdict: verdicts.max().unwrap_or(Verdict::Idle),
     }
 }
@@ -268,21 +282,21 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let (group, coordinator, failed_brokers) =
         cluster_queries.group(&request.caller(), name).await?;
     let now = clock::timestamp().0;
-    let look = |place| request.console.groups.look(name, place, now);
-    let samples = request.shard.pace().map(&group.places, look).await;
-    let blocker = |(place, samples): (&PartitionProgress, &Vec<Sample>)| {
-        place
+    let check = |partition| request.console.groups.sample_lag(name, partition, now);
+    let samples = request.shard.pace().map(&group.places, check).await;
+    let blocker = |(partition, samples): (&PartitionProgress, &Vec<Sample>)| {
+        partition
             .log?
             .producer
             .filter(|_| classify(samples, group.size > 0) == Verdict::Blocked)
     };
-    let places = group.places.iter().zip(&samples);
-    let blockers = request.shard.pace().filter_map(places, blocker).await;
+    let partitions = group.places.iter().zip(&samples);
+    let blockers = request.shard.pace().filter_map(partitions, blocker).await;
     let transactions = transactions::ids_of(request, blockers).await;
     let missing = cluster::missing(request.shard, &failed_brokers);
     let share_offsets = queues::group_offsets(request, &group).await?;
     let items = share_offsets.len() + group.places.len() + group.members.len();
-    let text = beside(items, move || {
+    let text = offload(items, move || {
         let mut described = described(group, samples, &transactions, coordinator, missing);
         described.offsets.extend(share_offsets);
         serde_json::to_string(&described).expect("all map keys are strings")
@@ -308,49 +322,55 @@ fn described(
             }
         }
     }
-    let looked = group.places.iter().zip(samples);
-    let looked =
-        looked.map(|(place, samples)| (classify(&samples, group.size > 0), samples, place));
-    let mut looked: Vec<_> = looked.collect();
-    looked.sort_by_key(|(verdict, samples, place)| {
-        let behind = samples.last().and_then(|look| look.behind_ms);
-        (Reverse((*verdict, behind)), &place.topic, place.partition)
+    let inspected = group.places.iter().zip(samples);
+    let inspected = inspected
+        .map(|(progress, samples)| (classify(&samples, group.size > 0), samples, progress));
+    let mut inspected: Vec<_> = inspected.collect();
+    inspected.sort_by_key(|(verdict, samples, progress)| {
+        let behind = samples.last().and_then(|check| check.behind_ms);
+        (
+            Reverse((*verdict, behind)),
+            &progress.topic,
+            progress.partition,
+        )
     });
-    let worst = looked.first().map(|(verdict, samples, place)| Worst {
-        topic: &place.topic,
-        partition: place.partition,
+    let worst = inspected.first().map(|(verdict, samples, progress)| Worst {
+        topic: &progress.topic,
+        partition: progress.partition,
         verdict: *verdict,
-        behind_ms: samples.last().and_then(|look| look.behind_ms),
+        behind_ms: samples.last().and_then(|check| check.behind_ms),
         speeds: speeds(samples),
-        transaction: place
+        transaction: progress
             .log
             .and_then(|log| transactions.get(&log.producer?))
             .map(String::as_str),
     });
     let mut sentence = match group.kind == queues::SHARE {
         true => "This is a share group, whose records are acknowledged individually.".to_owned(),
-        false => sentences::group(group.size, worst),
+        false => summaries::group(group.size, worst),
     };
-    let latest = looked.iter().filter_map(|(_, samples, _)| samples.last());
+    let latest = inspected
+        .iter()
+        .filter_map(|(_, samples, _)| samples.last());
     let unread: Vec<u64> = latest
         .filter(|it| it.is_unread())
         .map(Sample::lag)
         .collect();
     if !unread.is_empty() {
-        let records = sentences::counted(unread.iter().sum(), "record");
-        let partitions = sentences::counted(unread.len() as u64, "partition");
+        let records = summaries::counted(unread.iter().sum(), "record");
+        let partitions = summaries::counted(unread.len() as u64, "partition");
         sentence += &format!(" The lag includes {records} in {partitions} not read yet.");
     }
-    let offsets = looked.iter().map(|(verdict, samples, place)| {
-        let reader = readers.get(&(place.topic.as_str(), place.partition));
-        let look = samples.last();
+    let offsets = inspected.iter().map(|(verdict, samples, progress)| {
+        let reader = readers.get(&(progress.topic.as_str(), progress.partition));
+        let check = samples.last();
         GroupOffset {
-            topic: place.topic.clone(),
-            partition: place.partition,
-            committed: place.committed.map(|offset| Long(offset.0)),
-            high_watermark: look.map(|look| Long(look.end)),
-            lag: look.map(Sample::lag),
-            behind_ms: look.and_then(|look| look.behind_ms),
+            topic: progress.topic.clone(),
+            partition: progress.partition,
+            committed: progress.committed.map(|offset| Long(offset.0)),
+            high_watermark: check.map(|check| Long(check.end)),
+            lag: check.map(Sample::lag),
+            behind_ms: check.and_then(|check| check.behind_ms),
             verdict: *verdict,
             member: reader.map(|(member, _)| (*member).to_owned()),
             host: reader.map(|(_, host)| (*host).to_owned()),

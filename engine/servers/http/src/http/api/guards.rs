@@ -27,11 +27,11 @@ pub(super) fn check(shard: &Shard, request: &HttpRequest) -> Result<(), Problem>
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if !media_type.eq_ignore_ascii_case("application/json") {
         let message = "a change requires the header `Content-Type: application/json`";
-        return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        return Err(rejected(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
     if request.header(TOKEN) != Some("1") {
         let message = "a change requires the header `X-Millrace: 1`";
-        return Err(refused(StatusCode::FORBIDDEN, message));
+        return Err(rejected(StatusCode::FORBIDDEN, message));
     }
     check_origin(shard, request)
 }
@@ -43,7 +43,7 @@ pub(super) fn check(shard: &Shard, request: &HttpRequest) -> Result<(), Problem>
 pub(in crate::http) fn check_origin(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
     if request.has_header("origin") && !is_own_origin(shard, request) {
         let message = "cross-origin requests are not allowed";
-        return Err(refused(StatusCode::FORBIDDEN, message));
+        return Err(rejected(StatusCode::FORBIDDEN, message));
     }
     Ok(())
 }
@@ -63,13 +63,13 @@ pub(in crate::http) fn check_host(shard: &Shard, request: &HttpRequest) -> Resul
         true => Ok(()),
         false => {
             let message = format!("`{host}` is not a known name of this broker");
-            let problem = refused(StatusCode::MISDIRECTED_REQUEST, message);
+            let problem = rejected(StatusCode::MISDIRECTED_REQUEST, message);
             Err(problem.hinting("if it is, start the broker with the name in `console.hosts`"))
         }
     }
 }
 
-fn refused(status: StatusCode, message: impl Into<String>) -> Problem {
+fn rejected(status: StatusCode, message: impl Into<String>) -> Problem {
     Problem::new(status, ErrorCode::InvalidRequest, message)
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 use hyper::StatusCode;
-use millrace_console::answers::{Before, Core, CoresResponse, LagHistory, Latency, StageLatency};
-use millrace_console::sentences;
+use millrace_console::responses::{Before, Core, CoresResponse, LagHistory, Latency, StageLatency};
+use millrace_console::summaries;
 use millrace_latency::{Document, ShardDocument, ShardTime, Stage, StageCounts};
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_net::http::Reply;
@@ -18,7 +18,7 @@ use millrace_replication::cluster::Operation;
 use millrace_runtime::sleep;
 use millrace_security::rules::Resource;
 use millrace_shard::join;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -27,10 +27,10 @@ use super::{ApiResult, Request, cluster, json};
 use crate::http::console::Console;
 
 /// Time that the first request waits to obtain a second sample to compare with.
-const FIRST_LOOK: Duration = Duration::from_secs(1);
+const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of brokers queried concurrently.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
 /// The window over which CPU usage is measured.
 const CORES: Duration = Duration::from_secs(2);
@@ -54,26 +54,26 @@ async fn observed<T: DeserializeOwned>(
 ) -> Result<(BTreeMap<BrokerId, T>, Vec<FailedBroker>), Problem> {
     let (here, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
     let selected = selected(request)?;
-    let wanted = |broker: &BrokerId| selected.contains(broker);
-    let others = cluster_queries.others().into_iter().filter(wanted);
+    let requested = |broker: &BrokerId| selected.contains(broker);
+    let others = cluster_queries.others().into_iter().filter(requested);
     let calls =
         others.map(|broker| async move { (broker, cluster_queries.observed(broker, path).await) });
     let own = async {
-        match wanted(&here) {
+        match requested(&here) {
             true => Some(cluster_queries.page(path, &|_| true).await),
             false => None,
         }
     };
     // Some pages take a second to produce, so fetch them concurrently.
-    let (responses, own) = zip(join::all(calls, AT_A_TIME), own).await;
+    let (responses, own) = zip(join::all(calls, MAX_CONCURRENCY), own).await;
     let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
     for (broker, responses) in responses {
-        let responses = responses.map_err(|refusal| refusal.message);
+        let responses = responses.map_err(|rejection| rejection.message);
         match responses.and_then(|text| serde_json::from_str(&text).map_err(|it| it.to_string())) {
             Ok(responses) => drop(all.insert(broker, responses)),
-            Err(why) => failed_brokers.push(FailedBroker {
+            Err(reason) => failed_brokers.push(FailedBroker {
                 broker,
-                why,
+                why: reason,
                 is_away: false,
             }),
         }
@@ -89,7 +89,7 @@ async fn observed<T: DeserializeOwned>(
 fn problem(unseen: PageError) -> Problem {
     let message = unseen.to_string();
     let (status, code) = match unseen {
-        PageError::Shard(refusal) => return refusal.into(),
+        PageError::Shard(rejection) => return rejection.into(),
         PageError::Peer(_) => (
             StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::BrokerNotAvailable,
@@ -136,12 +136,12 @@ async fn documents(
         )
     });
     let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
-    for (broker, response) in join::all(calls, AT_A_TIME).await {
+    for (broker, response) in join::all(calls, MAX_CONCURRENCY).await {
         match response {
             Ok(document) => drop(all.insert(broker, document)),
-            Err(PageError::Peer(why)) => failed_brokers.push(FailedBroker {
+            Err(PageError::Peer(reason)) => failed_brokers.push(FailedBroker {
                 broker,
-                why,
+                why: reason,
                 is_away: false,
             }),
             Err(error) => return Err(problem(error)),
@@ -166,12 +166,12 @@ async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
         documents.values().for_each(|one| sum.merge(one));
         sum
     };
-    beside(items, merge).await
+    offload(items, merge).await
 }
 
 /// `GET slow` and `GET connections`: merges the lists of all brokers and adds the broker ID to each
 /// row.
-pub(super) async fn passed_on(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
+pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
     check(request)?;
     let (responses, failed_brokers) = observed::<Map<String, Value>>(request, path).await?;
     let (mut whole, mut rows) = (Map::new(), Vec::new());
@@ -248,7 +248,7 @@ async fn recent_activity(
                 return Ok((passed, failed_brokers));
             }
         }
-        sleep(FIRST_LOOK).await;
+        sleep(FIRST_SAMPLE_INTERVAL).await;
     }
 }
 
@@ -290,7 +290,7 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
         serde_json::to_string(&Latency {
             window,
             seconds: now.seconds,
-            sentence: sentences::latency(&now, compared),
+            sentence: summaries::latency(&now, compared),
             total_p50_us: now.median_us(),
             total: now
                 .stages
@@ -304,13 +304,13 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
             brokers: now.brokers.covered.clone(),
             stages: stages(&now),
             before: before.as_ref().map(|before| Before {
-                sentence: sentences::latency(before, None),
+                sentence: summaries::latency(before, None),
                 stages: stages(before),
             }),
             missing,
         })
     };
-    Ok(encoded(beside(items, encode).await))
+    Ok(encoded(offload(items, encode).await))
 }
 
 fn encoded(json: serde_json::Result<String>) -> Reply {
@@ -331,7 +331,7 @@ fn stage_latency(counts: &StageCounts) -> Option<StageLatency> {
     let us = |quantile| counts.latency.quantile(quantile) as f64 / 1e3;
     (!counts.latency.is_empty()).then(|| StageLatency {
         stage: counts.stage.clone(),
-        words: Stage::named(&counts.stage).map_or("", sentences::words),
+        words: Stage::named(&counts.stage).map_or("", summaries::words),
         count: counts.latency.count(),
         p10_us: us(0.1),
         p50_us: us(0.5),
@@ -370,7 +370,7 @@ pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
     let missing = cluster::missing(request.shard, &failed_brokers);
     let items = groups.values().map(BTreeMap::len).sum();
     let encode = move || serde_json::to_string(&LagHistory { groups, missing });
-    Ok(encoded(beside(items, encode).await))
+    Ok(encoded(offload(items, encode).await))
 }
 
 /// `GET cores`.

@@ -34,7 +34,7 @@ async fn send(
         action,
     })
     .expect("it has no maps");
-    Ok(mirror::answer(request.shard, &request.caller(), &text).await?)
+    Ok(mirror::handle_request(request.shard, &request.caller(), &text).await?)
 }
 
 fn reply(json: String) -> Reply {

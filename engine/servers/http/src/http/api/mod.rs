@@ -53,8 +53,8 @@ use std::rc::Rc;
 
 use hyper::StatusCode;
 use millrace_console::address::{Query, parts};
-use millrace_console::answers::Understood;
 use millrace_console::query;
+use millrace_console::responses::Understood;
 use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Reply};
 use millrace_operations::operations::Caller;
@@ -104,12 +104,12 @@ impl Request<'_> {
 }
 
 /// Builds the error response for a request that could not be read completely.
-pub(super) fn refusal(status: StatusCode, message: String) -> Reply {
+pub(super) fn rejection(status: StatusCode, message: String) -> Reply {
     Problem::new(status, ErrorCode::InvalidRequest, message).into()
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn answer(console: &Rc<Console>, http_request: HttpRequest) -> Reply {
+pub(super) async fn handle_request(console: &Rc<Console>, http_request: HttpRequest) -> Reply {
     let reply = match respond(console, &http_request).await {
         Ok(reply) => reply,
         Err(problem) => problem.into(),
@@ -154,16 +154,16 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::LogIn => session::begin(request).await,
         Endpoint::LogOut => Ok(session::end(request)),
         Endpoint::Query => Ok(json(&understood(request))),
-        Endpoint::Cluster => cluster::answer(request).await,
-        Endpoint::Doctor => doctor::answer(request).await,
-        Endpoint::Access => access::answer(request).await,
+        Endpoint::Cluster => cluster::respond(request).await,
+        Endpoint::Doctor => doctor::respond(request).await,
+        Endpoint::Access => access::respond(request).await,
         Endpoint::CreateUser => access::create_user(request).await,
         Endpoint::ChangePassword => access::change_password(request).await,
         Endpoint::DeleteUser => access::delete_user(request).await,
         Endpoint::AddAcl => access::add_acl(request).await,
         Endpoint::RemoveAcl => access::remove_acl(request).await,
-        Endpoint::Transactions => transactions::answer(request).await,
-        Endpoint::Connectors => connectors::answer(request).await,
+        Endpoint::Transactions => transactions::respond(request).await,
+        Endpoint::Connectors => connectors::respond(request).await,
         Endpoint::Mirrors => mirrors::list(request).await,
         Endpoint::Mirror => mirrors::one(request).await,
         Endpoint::Disks => cluster::disks(request).await,
@@ -179,7 +179,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Produce => changes::produce(request, topic).await,
         Endpoint::Record => records::one(request, topic, partition, offset).await,
         Endpoint::Value => download::value(request, topic, partition, offset).await,
-        Endpoint::Timeline => timeline::answer(request, topic).await,
+        Endpoint::Timeline => timeline::respond(request, topic).await,
         Endpoint::Search => search::search(request, topic).await,
         Endpoint::Follow => search::follow(request, topic).await,
         Endpoint::Groups => groups::list(request).await,
@@ -199,9 +199,11 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Latency => latency::latency(request).await,
         Endpoint::History => latency::history(request).await,
         Endpoint::Lag => latency::lag(request).await,
-        Endpoint::Slow => latency::passed_on(request, "/slow?format=json", "batches").await,
+        Endpoint::Slow => {
+            latency::merge_from_brokers(request, "/slow?format=json", "batches").await
+        }
         Endpoint::Connections => {
-            latency::passed_on(request, "/connections?format=json", "connections").await
+            latency::merge_from_brokers(request, "/connections?format=json", "connections").await
         }
         Endpoint::Cores => latency::cores(request).await,
     }

@@ -1,10 +1,10 @@
 //! API error responses.
 
 use hyper::StatusCode;
-use millrace_console::answers::{Failed, Problem as ProblemBody};
+use millrace_console::responses::{Failed, Problem as ProblemBody};
 use millrace_model::ErrorCode;
 use millrace_net::http::Reply;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 
 use super::json_with;
 
@@ -79,9 +79,9 @@ impl Problem {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
-        Self::new(status(refusal.code), refusal.code, refusal.message)
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Self {
+        Self::new(status(rejection.code), rejection.code, rejection.message)
     }
 }
 

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_lite::future::or;
-use millrace_console::answers::GroupOffset;
 use millrace_console::commands;
 use millrace_console::record::Long;
+use millrace_console::responses::GroupOffset;
 use millrace_console::verdict::Verdict;
 use millrace_model::{ErrorCode, Offset};
 use millrace_operations::operations::progress::GroupSummary;
 use millrace_operations::operations::{Intent, queue_admin, topics};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_wire::{QueueCounts, QueuePartition, Redriven};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use super::{ApiResult, Request, body, cluster, groups, json};
 pub(super) const SHARE: &str = "share";
 
 /// Maximum groups whose records are counted concurrently.
-const AT_A_TIME: usize = 16;
+const MAX_CONCURRENCY: usize = 16;
 
 /// Maximum time that share groups add to a page that lists groups.
 const SUMMARY_TIME: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         .await;
     let (total, limit) = (queues.len(), request.limit()?);
     let after = request.query.value("after").unwrap_or_default().to_owned();
-    let page = beside(total, move || {
+    let page = offload(total, move || {
         let mut page: Vec<_> = queues
             .into_iter()
             .filter(|(group, ..)| *group > after)
@@ -79,7 +79,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         });
     Ok(json(&json!({
         "total": total,
-        "queues": join::all(rows, AT_A_TIME).await,
+        "queues": join::all(rows, MAX_CONCURRENCY).await,
         "next": page.get(limit).map(|_| &page[limit - 1].0),
         "missing": cluster::missing(request.shard, &all.failed_brokers),
     })))
@@ -111,7 +111,7 @@ pub(super) async fn summaries(
         }
     });
     or(
-        async { drop(join::all(each, AT_A_TIME).await) },
+        async { drop(join::all(each, MAX_CONCURRENCY).await) },
         sleep(SUMMARY_TIME),
     )
     .await;
@@ -130,7 +130,7 @@ pub(super) fn verdict(counts: Option<QueueCounts>, members: usize) -> Verdict {
 pub(super) async fn group_offsets(
     request: &Request<'_>,
     group: &GroupSummary,
-) -> Result<Vec<GroupOffset>, Refusal> {
+) -> Result<Vec<GroupOffset>, Rejection> {
     if group.kind != SHARE {
         return Ok(Vec::new());
     }
@@ -174,7 +174,7 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     let (group, ..) = request.console.cluster_queries.group(&caller, name).await?;
     if group.kind != SHARE {
         let message = format!("`{}` is not a share group", name.escape_debug());
-        return Err(Refusal::new(ErrorCode::GroupIdNotFound, message).into());
+        return Err(Rejection::new(ErrorCode::GroupIdNotFound, message).into());
     }
     let (mut partitions, limit) = (
         queue_admin::describe(shard, &caller, name).await?,
@@ -182,7 +182,7 @@ pub(super) async fn one(request: &Request<'_>) -> ApiResult {
     );
     let configs = queue_admin::overrides(shard, &caller, name).ok();
     let has_dead_letter_topic = shard.share_settings(name).dead_letter_topic.is_some();
-    let described = beside(partitions.len() + group.size, move || {
+    let described = offload(partitions.len() + group.size, move || {
         partitions.sort_by_key(|it| (it.offsets.is_ok(), std::cmp::Reverse(it.counts.lag())));
         json!({
             "group": group.group,

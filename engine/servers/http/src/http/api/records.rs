@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use millrace_console::answers::{Ends, LookedAt, Missing, OneRecord, Records, Undecoded};
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Long, OPENED_BYTES, Record};
+use millrace_console::responses::{Ends, LookedAt, Missing, OneRecord, Records, Undecoded};
 use millrace_console::time;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
 use millrace_operations::operations::browse::{Direction, From, RecordPage, RecordRange};
 use millrace_operations::operations::{names, topics};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{ClusterTopic, Operation};
 use millrace_shard::clock;
 use millrace_shard::join;
@@ -24,13 +24,13 @@ use super::{ApiResult, Request, json};
 
 /// Maximum number of partitions merged in a forward read. A backward read of more starts with the
 /// most recently written.
-const SIDE_BY_SIDE: usize = 64;
+const MAX_MERGED_PARTITIONS: usize = 64;
 
 /// Maximum number of partitions whose logs are opened to read their start and end offsets.
 const MAX_OPENED: usize = 512;
 
 /// Minimum number of records read from a partition at a time, unless the request's limit is lower.
-const LEAST_AHEAD: usize = 8;
+const MIN_READ_AHEAD: usize = 8;
 
 /// Maximum log bytes read per request. The last batch may exceed it.
 const MAX_READ: u64 = 16 << 20;
@@ -42,7 +42,7 @@ const MAX_TIME: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_LEN: usize = 2 << 20;
 
 /// Maximum number of partitions whose offsets are queried concurrently.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
 /// The prefix of a forward cursor.
 const FORWARD: char = 'f';
@@ -109,7 +109,7 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
             Direction::Forward => head.records.is_empty() && !head.is_end,
             Direction::Back => false,
         });
-        let Some(at) = unread.or_else(|| foremost(&heads, course.way)) else {
+        let Some(at) = unread.or_else(|| next_in_time_order(&heads, course.way)) else {
             break;
         };
         if let Some(record) = heads[at].records.pop_front() {
@@ -121,16 +121,18 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
         if looked_at.bytes >= MAX_READ || millrace_runtime::elapsed(started_at) >= MAX_TIME {
             break;
         }
-        let wanted = RecordRange {
+        let requested = RecordRange {
             way: course.way,
             from: heads[at].from,
             since: None,
             query: Arc::clone(&query),
-            records: (2 * limit / heads.len()).max(LEAST_AHEAD).min(limit),
+            records: (2 * limit / heads.len()).max(MIN_READ_AHEAD).min(limit),
             bytes: MAX_READ - looked_at.bytes,
             shown: LISTED_BYTES,
         };
-        let stretch = cluster_queries.read(&caller, heads[at].log, wanted).await?;
+        let stretch = cluster_queries
+            .read(&caller, heads[at].log, requested)
+            .await?;
         looked_at.records += stretch.looked_at.records;
         looked_at.bytes += stretch.looked_at.bytes;
         undecoded.add(&stretch.undecoded);
@@ -187,7 +189,7 @@ impl PartitionCursor {
 }
 
 /// Returns the index of the partition that holds the next record in time order.
-fn foremost(heads: &[PartitionCursor], way: Direction) -> Option<usize> {
+fn next_in_time_order(heads: &[PartitionCursor], way: Direction) -> Option<usize> {
     let waiting = heads.iter().enumerate();
     let waiting = waiting.filter(|(_, head)| !head.records.is_empty() || !head.is_end);
     let time = |head: &PartitionCursor| head.records.front().map_or(head.latest, |it| it.timestamp);
@@ -224,20 +226,22 @@ pub(super) async fn begin(
             && query.may_match_in(log.partition.0)
             && place(log).is_some()
     };
-    let wanted: Vec<_> = topic.logs().filter(|(log, _)| is_wanted(log)).collect();
-    let mut left = wanted.len().saturating_sub(MAX_OPENED);
+    let requested: Vec<_> = topic.logs().filter(|(log, _)| is_wanted(log)).collect();
+    let mut left = requested.len().saturating_sub(MAX_OPENED);
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let calls = wanted.iter().take(MAX_OPENED).map(|(log, partition)| {
+    let calls = requested.iter().take(MAX_OPENED).map(|(log, partition)| {
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
         async move { (*log, leader, cluster_queries.ends(caller, *log).await) }
     });
     let (mut heads, mut ends) = (Vec::new(), Vec::new());
     let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
-    for (log, leader, known) in join::all(calls, AT_A_TIME).await {
+    for (log, leader, known) in join::all(calls, MAX_CONCURRENCY).await {
         let known = match known {
             Ok(known) => known,
-            Err(refusal) => {
-                *failed_brokers.entry((leader, refusal.message)).or_default() += 1;
+            Err(rejection) => {
+                *failed_brokers
+                    .entry((leader, rejection.message))
+                    .or_default() += 1;
                 continue;
             }
         };
@@ -259,24 +263,24 @@ pub(super) async fn begin(
         });
     }
     let failed_brokers = failed_brokers.into_iter();
-    let failed_brokers = failed_brokers.map(|((broker, why), partitions)| Missing {
+    let failed_brokers = failed_brokers.map(|((broker, reason), partitions)| Missing {
         broker: broker.map(|broker| broker.0),
         address: None,
         partitions: Some(partitions),
-        why,
+        why: reason,
     });
     let mut missing: Vec<Missing> = failed_brokers.collect();
-    if course.way == Direction::Forward && heads.len() > SIDE_BY_SIDE {
-        left += heads.len() - SIDE_BY_SIDE;
-        heads.truncate(SIDE_BY_SIDE);
+    if course.way == Direction::Forward && heads.len() > MAX_MERGED_PARTITIONS {
+        left += heads.len() - MAX_MERGED_PARTITIONS;
+        heads.truncate(MAX_MERGED_PARTITIONS);
     }
     if left > 0 {
-        let why = "too many partitions to read at once; select one with partition=";
+        let reason = "too many partitions to read at once; select one with partition=";
         missing.push(Missing {
             broker: None,
             address: None,
             partitions: u32::try_from(left).ok(),
-            why: why.to_owned(),
+            why: reason.to_owned(),
         });
     }
     Ok((heads, ends, missing))
@@ -291,7 +295,7 @@ pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
 
 fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
-        return going_on(cursor).ok_or_else(|| {
+        return parse_cursor(cursor).ok_or_else(|| {
             Problem::query("`cursor` must be the `next` value of an earlier response")
         });
     }
@@ -324,7 +328,7 @@ fn unknown_place(from: &str) -> Problem {
 }
 
 /// Parses a cursor written by [`cursor`].
-pub(super) fn going_on(text: &str) -> Option<ReadPlan> {
+pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
     let (way, text) = match text.strip_prefix(FORWARD) {
         Some(text) => (Direction::Forward, text),
         None => (Direction::Back, text),
@@ -357,7 +361,8 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
         return None;
     }
     // With many partitions, list only those that have been read.
-    let is_named = |head: &&PartitionCursor| heads.len() <= SIDE_BY_SIDE || head.is_touched;
+    let is_named =
+        |head: &&PartitionCursor| heads.len() <= MAX_MERGED_PARTITIONS || head.is_touched;
     let places = heads.iter().filter(is_named).filter_map(|head| {
         let place = head.place(way)?;
         let is_exhausted = head.is_end && head.records.is_empty();
@@ -413,8 +418,8 @@ pub(super) async fn next_record(
     way: Direction,
     from: From,
     shown: usize,
-) -> Result<Option<Record>, Refusal> {
-    let wanted = RecordRange {
+) -> Result<Option<Record>, Rejection> {
+    let requested = RecordRange {
         way,
         from,
         since: None,
@@ -424,7 +429,9 @@ pub(super) async fn next_record(
         shown,
     };
     let cluster_queries = &request.console.cluster_queries;
-    let stretch = cluster_queries.read(&request.caller(), log, wanted).await?;
+    let stretch = cluster_queries
+        .read(&request.caller(), log, requested)
+        .await?;
     Ok(stretch.records.into_iter().next())
 }
 
@@ -450,7 +457,7 @@ pub(super) async fn one(
             "there is no record at offset {offset} of partition {}",
             log.partition
         );
-        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message).into());
+        return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message).into());
     };
     let previous = next_record(request, log, Direction::Back, From::At(offset), 0).await?;
     let next = next_record(
@@ -476,13 +483,13 @@ mod tests {
 
     #[test]
     fn a_pagination_cursor_round_trips() {
-        let course = going_on("3:91204117,0:17,*").unwrap();
+        let course = parse_cursor("3:91204117,0:17,*").unwrap();
         assert_eq!(course.places, [(3, Offset(91_204_117)), (0, Offset(17))]);
         assert!(course.way == Direction::Back && course.others == Some(From::End));
-        let course = going_on("f0:17").unwrap();
+        let course = parse_cursor("f0:17").unwrap();
         assert!(course.way == Direction::Forward && course.others.is_none());
         for wrong in ["3", "a:1", "1:b", "f1:2;"] {
-            assert!(going_on(wrong).is_none(), "{wrong}");
+            assert!(parse_cursor(wrong).is_none(), "{wrong}");
         }
     }
 }

@@ -12,17 +12,17 @@ use super::{ApiResult, Problem, Request, body, json};
 pub(super) async fn topics(request: &Request<'_>) -> ApiResult {
     let [source, after] =
         ["source", "after"].map(|name| request.query.value(name).map(str::to_owned));
-    answer(request, RestoreRequest::Topics { source, after }).await
+    respond(request, RestoreRequest::Topics { source, after }).await
 }
 
 /// `POST storage/restore-topic`.
 pub(super) async fn topic(request: &Request<'_>) -> ApiResult {
-    answer(request, start(request, RestoreTarget::Topic)?).await
+    respond(request, start(request, RestoreTarget::Topic)?).await
 }
 
 /// `POST storage/restore-cluster`.
 pub(super) async fn cluster(request: &Request<'_>) -> ApiResult {
-    answer(request, start(request, RestoreTarget::Cluster)?).await
+    respond(request, start(request, RestoreTarget::Cluster)?).await
 }
 
 /// `GET storage/restore`.
@@ -35,7 +35,7 @@ pub(super) async fn report(request: &Request<'_>) -> ApiResult {
         .number("from")
         .map_err(Problem::query)?
         .unwrap_or(0);
-    answer(request, RestoreRequest::Report { job, from }).await
+    respond(request, RestoreRequest::Report { job, from }).await
 }
 
 fn start<T: DeserializeOwned>(
@@ -49,8 +49,8 @@ fn start<T: DeserializeOwned>(
     })
 }
 
-async fn answer(request: &Request<'_>, restore: RestoreRequest) -> ApiResult {
+async fn respond(request: &Request<'_>, restore: RestoreRequest) -> ApiResult {
     Ok(json(
-        &backup::answer(request.shard, &request.caller(), restore).await?,
+        &backup::handle_request(request.shard, &request.caller(), restore).await?,
     ))
 }

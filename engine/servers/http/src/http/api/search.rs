@@ -21,10 +21,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_lite::stream::unfold;
 use hyper::StatusCode;
-use millrace_console::answers::{Following, Missing, Progress, SearchEnd, Undecoded};
 use millrace_console::keys::likely_partitions;
 use millrace_console::query::Query;
 use millrace_console::record::{LISTED_BYTES, Record};
+use millrace_console::responses::{Following, Missing, Progress, SearchEnd, Undecoded};
 use millrace_console::time;
 use millrace_model::{Timestamp, TopicId};
 use millrace_net::http::Reply;
@@ -36,7 +36,7 @@ use serde::Serialize;
 
 use super::problem::Problem;
 use super::records::{
-    PartitionCursor, ReadPlan, begin, cursor, going_on, held_back, query, readable,
+    PartitionCursor, ReadPlan, begin, cursor, held_back, parse_cursor, query, readable,
 };
 use super::{ApiResult, Request};
 use crate::http::console::Console;
@@ -58,7 +58,7 @@ const PIECE: u64 = 2 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Polling interval of `follow`.
-const LOOKING: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum number of records per second sent by `follow`.
 const SHOWN: usize = 50;
@@ -97,7 +97,7 @@ struct Follow {
     is_first: bool,
     /// Number of records that the rate limit currently allows.
     allowance: f64,
-    looked: Instant,
+    scanned: Instant,
     is_over: bool,
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     let cursor = request.http.header("last-event-id");
     let cursor = cursor.or_else(|| request.query.value("cursor"));
     let course = match cursor {
-        Some(cursor) => going_on(cursor)
+        Some(cursor) => parse_cursor(cursor)
             .ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?,
         None => ReadPlan::everywhere(Direction::Back, From::End),
     };
@@ -193,12 +193,12 @@ impl Search {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
-            self.go_on().await;
+            self.advance().await;
         }
     }
 
     /// Reads the next chunk, or ends the search if it is complete or has reached a limit.
-    async fn go_on(&mut self) {
+    async fn advance(&mut self) {
         let is_late = millrace_runtime::elapsed(self.started_at) >= MAX_TIME;
         let over = match self.nearest() {
             None => Some("all"),
@@ -209,11 +209,11 @@ impl Search {
         };
         let at = match (over, self.nearest()) {
             (None, Some(at)) => at,
-            (why, _) => return self.end(why.unwrap_or("all")),
+            (reason, _) => return self.end(reason.unwrap_or("all")),
         };
         let hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
         let watch = &mut self.watch;
-        let wanted = RecordRange {
+        let requested = RecordRange {
             way: Direction::Back,
             from: watch.heads[at].from,
             since: self.since,
@@ -226,13 +226,13 @@ impl Search {
         let caller = watch.visitor.caller(shard);
         let cluster_queries = &watch.console.cluster_queries;
         let mut stretch = match cluster_queries
-            .read(&caller, watch.heads[at].log, wanted)
+            .read(&caller, watch.heads[at].log, requested)
             .await
         {
             Ok(stretch) => stretch,
-            Err(refusal) => {
+            Err(rejection) => {
                 self.events
-                    .push_back(event("error", None, &Problem::from(refusal).body()));
+                    .push_back(event("error", None, &Problem::from(rejection).body()));
                 self.is_over = true;
                 return;
             }
@@ -246,7 +246,7 @@ impl Search {
             self.events.push_back(event("hit", None, &hit));
         }
         watch.heads[at].take(stretch);
-        shard.replicas().give_way(read).await;
+        shard.replicas().throttle_reader(read).await;
         if millrace_runtime::elapsed(watch.reported_at) >= PROGRESS_INTERVAL {
             watch.reported_at = millrace_runtime::now();
             self.report_progress();
@@ -274,12 +274,12 @@ impl Search {
         self.events.push_back(progress);
     }
 
-    fn end(&mut self, why: &'static str) {
+    fn end(&mut self, reason: &'static str) {
         self.report_progress();
         self.is_over = true;
         let end = SearchEnd {
-            why,
-            cursor: cursor(&self.watch.heads, Direction::Back).filter(|_| why != "all"),
+            why: reason,
+            cursor: cursor(&self.watch.heads, Direction::Back).filter(|_| reason != "all"),
             records: self.progress.records,
             missing: std::mem::take(&mut self.watch.missing),
             held_back: self.watch.held_back,
@@ -293,7 +293,7 @@ impl Search {
 pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
     let course = match request.http.header("last-event-id") {
         Some(cursor) => {
-            going_on(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
+            parse_cursor(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
         }
         None => ReadPlan::everywhere(Direction::Forward, From::End),
     };
@@ -302,7 +302,7 @@ pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
         reported: Following::default(),
         is_first: true,
         allowance: SHOWN as f64,
-        looked: millrace_runtime::now(),
+        scanned: millrace_runtime::now(),
         is_over: false,
     };
     let events = unfold(follow, |mut follow| async move {
@@ -322,10 +322,10 @@ impl Follow {
             // The first poll responds immediately to show that the stream has started.
             let is_first = std::mem::take(&mut self.is_first);
             if !is_first {
-                sleep(LOOKING).await;
+                sleep(POLL_INTERVAL).await;
             }
             let mut events = Vec::new();
-            match self.look().await {
+            match self.inspect().await {
                 Ok(found) => events.extend(found.iter().map(|record| event("hit", None, record))),
                 Err(problem) if DENIED.contains(&problem.status()) => {
                     self.is_over = true;
@@ -345,18 +345,18 @@ impl Follow {
         None
     }
 
-    async fn look(&mut self) -> Result<Vec<Record>, Problem> {
+    async fn inspect(&mut self) -> Result<Vec<Record>, Problem> {
         self.watch.renew()?;
         let mut found = Vec::new();
-        let seconds = millrace_runtime::elapsed(self.looked).as_secs_f64();
-        self.looked = millrace_runtime::now();
+        let seconds = millrace_runtime::elapsed(self.scanned).as_secs_f64();
+        self.scanned = millrace_runtime::now();
         self.allowance = (self.allowance + seconds * SHOWN as f64).min(SHOWN as f64);
         let allowed = self.allowance as usize;
         let watch = &mut self.watch;
         let cluster_queries = &watch.console.cluster_queries;
         let caller = watch.visitor.caller(&watch.console.shard);
         for head in &mut watch.heads {
-            let wanted = RecordRange {
+            let requested = RecordRange {
                 way: Direction::Forward,
                 from: head.from,
                 since: None,
@@ -365,7 +365,7 @@ impl Follow {
                 bytes: PIECE,
                 shown: LISTED_BYTES,
             };
-            let stretch = cluster_queries.read(&caller, head.log, wanted).await?;
+            let stretch = cluster_queries.read(&caller, head.log, requested).await?;
             self.reported.records += stretch.next.0.saturating_sub(stretch.begun.0);
             if !stretch.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.

@@ -1,7 +1,7 @@
 //! `session`: the client's identity, login and logout.
 
 use hyper::StatusCode;
-use millrace_console::answers::Session;
+use millrace_console::responses::Session;
 use millrace_model::ErrorCode;
 use millrace_net::http::Reply;
 use millrace_replication::cluster::Operation;
@@ -29,16 +29,16 @@ struct LoginForm {
 
 /// Rejects clients that are not allowed to make any changes.
 pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
-    match why_not(request.shard, request.visitor) {
+    match denial_reason(request.shard, request.visitor) {
         None => Ok(()),
-        Some(why) => {
+        Some(reason) => {
             let code = ErrorCode::ClusterAuthorizationFailed;
-            Err(Problem::new(StatusCode::FORBIDDEN, code, why).hinting("log in"))
+            Err(Problem::new(StatusCode::FORBIDDEN, code, reason).hinting("log in"))
         }
     }
 }
 
-fn why_not(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
+fn denial_reason(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
     match visitor.login {
         Some(_) => None,
         None if is_restricted(shard) => Some("you must log in to make changes"),
@@ -55,7 +55,7 @@ pub(super) fn describe(request: &Request<'_>) -> Reply {
 }
 
 fn session(shard: &Shard, visitor: &HttpClient) -> Session {
-    let why_not = why_not(shard, visitor);
+    let why_not = denial_reason(shard, visitor);
     let is_admitted = visitor.login.is_some() || !shard.access().requires_logins();
     Session {
         user: visitor.user().map(|user| user.name().to_owned()),

@@ -1,6 +1,6 @@
 //! `GET topics/NAME/timeline`: record counts over time.
 
-use millrace_console::answers::{Missing, Timeline};
+use millrace_console::responses::{Missing, Timeline};
 use millrace_console::time;
 use millrace_shard::clock;
 
@@ -18,7 +18,7 @@ const MAX_PARTITIONS: usize = 64;
 /// Default time range.
 const USUAL_MS: i64 = 10 * 60_000;
 
-pub(super) async fn answer(request: &Request<'_>, name: &str) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable(request, name)?;
     let now = clock::timestamp().0;
     let moment = |name: &str| match request.query.value(name) {

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use millrace_console::answers::{Missing, OneTopic, Partition, Partitions, Setting, Topic, Topics};
 use millrace_console::record::Long;
+use millrace_console::responses::{
+    Missing, OneTopic, Partition, Partitions, Setting, Topic, Topics,
+};
 use millrace_model::{BrokerId, LogId, is_internal_topic};
 use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::observe::count_partition;
@@ -55,19 +57,19 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         };
         request.shard.pace().for_each(&rates.of, weigh).await;
     }
-    let wanted = TopicFilter {
+    let requested = TopicFilter {
         word: request.query.value("match").unwrap_or_default(),
         after: request.query.value("after"),
         limit,
         weights: weights.as_ref(),
     };
-    let page = listing::list(request.shard, &request.caller(), wanted).await;
+    let page = listing::list(request.shard, &request.caller(), requested).await;
     let damaged = damaged(request).await?;
     let rows = page.topics.iter();
     let rows: Vec<Topic> = rows
         .map(|topic| row(request.shard, topic, &rates, &damaged))
         .collect();
-    let last = rows.last().filter(|_| page.goes_on);
+    let last = rows.last().filter(|_| page.has_more);
     Ok(json(&Topics {
         total: page.total,
         next: last.map(|last| last.name.clone()),
@@ -118,9 +120,9 @@ fn row(
 
 /// Returns the worst state among the topic's partitions.
 fn state(cluster: &Cluster, topic: &ClusterTopic) -> &'static str {
-    let (least, mut counts) = (cluster.min_in_sync(topic), PartitionCounts::default());
+    let (min, mut counts) = (cluster.min_in_sync(topic), PartitionCounts::default());
     for (_, partition) in topic.logs() {
-        count_partition(partition, least, &mut counts);
+        count_partition(partition, min, &mut counts);
     }
     match (
         counts.leaderless,
@@ -181,9 +183,9 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
     let cluster_queries = &request.console.cluster_queries;
     let (figures, failed_brokers) = cluster_queries.figures(&request.caller(), logs).await?;
     let cluster = shard.metadata().cluster();
-    let least = cluster.min_in_sync(&topic);
+    let min = cluster.min_in_sync(&topic);
     let row = |(log, partition): &(LogId, &PartitionState)| {
-        let problem = count_partition(partition, least, &mut PartitionCounts::default());
+        let problem = count_partition(partition, min, &mut PartitionCounts::default());
         let figures = figures.get(log);
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|it| it.0).collect();
         Partition {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_console::answers::Missing;
 use millrace_console::record::Long;
+use millrace_console::responses::Missing;
 use millrace_latency::{HeldBackDocument, HeldBackEntry};
 use millrace_model::BrokerId;
 use millrace_operations::cluster_queries::{ClusterQuery, FailedBroker};
@@ -12,7 +12,7 @@ use millrace_operations::operations::open_transactions::{self, OpenTransactions}
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
 use millrace_shard::join;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use serde::Serialize;
 
 use super::{ApiResult, Request, cluster, json};
@@ -21,7 +21,7 @@ use super::{ApiResult, Request, cluster, json};
 const HELD_BACK: &str = "/held-back?format=json&limit=500";
 
 /// Maximum brokers queried concurrently.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 
 #[derive(Serialize)]
 struct Transactions {
@@ -44,7 +44,7 @@ struct BlockedPartition {
     high_watermark: Long,
 }
 
-pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
+pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
         .may(Operation::Describe, Resource::CLUSTER)?;
@@ -58,7 +58,7 @@ pub(super) async fn answer(request: &Request<'_>) -> ApiResult {
     let ids = ids_of(request, entries.iter().map(|it| it.producer_id).collect()).await;
     let (mut open, failed) = open(request, Vec::new()).await;
     failed_brokers.extend(failed);
-    let oldest = beside(open.transactions.len(), move || {
+    let oldest = offload(open.transactions.len(), move || {
         open.transactions.sort_by_key(|it| it.started_ms);
         open.transactions.truncate(limit);
         open
@@ -95,7 +95,7 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
     let calls = brokers.into_iter().map(|broker| async move {
         held_back_on(request, broker)
             .await
-            .map_err(|why| failed(broker, why))
+            .map_err(|reason| failed(broker, reason))
     });
     let visible = |entry: HeldBackEntry| {
         caller
@@ -104,7 +104,7 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
     };
     let (mut entries, mut failed_brokers, mut pace) = (Vec::new(), Vec::new(), shard.pace());
     let mut is_truncated = false;
-    for result in join::all(calls, AT_A_TIME).await {
+    for result in join::all(calls, MAX_CONCURRENCY).await {
         match result {
             Ok(page) => {
                 is_truncated |= page.total > page.partitions.len() as u64;
@@ -113,7 +113,7 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
             Err(failure) => failed_brokers.push(failure),
         }
     }
-    let sorted = beside(entries.len(), move || {
+    let sorted = offload(entries.len(), move || {
         entries.sort_by_key(|entry| entry.since_ms);
         entries
     });
@@ -134,7 +134,7 @@ async fn held_back_on(request: &Request<'_>, broker: BrokerId) -> Result<HeldBac
         page.map_err(|error| error.to_string())?.text
     } else {
         let page = request.console.cluster_queries.observed(broker, HELD_BACK);
-        page.await.map_err(|refusal| refusal.message)?
+        page.await.map_err(|rejection| rejection.message)?
     };
     serde_json::from_str(&text).map_err(|error| error.to_string())
 }
@@ -156,8 +156,8 @@ async fn open(request: &Request<'_>, producers: Vec<i64>) -> (OpenTransactions, 
     let query = ClusterQuery::Transactions(producers);
     let pending = queries.call_all::<OpenTransactions>(&caller, queries.others(), &query);
     let (responses, mut failed_brokers) = pending.await;
-    let mut all = own.unwrap_or_else(|refusal| {
-        failed_brokers.push(failed(request.shard.broker(), refusal.message));
+    let mut all = own.unwrap_or_else(|rejection| {
+        failed_brokers.push(failed(request.shard.broker(), rejection.message));
         OpenTransactions::default()
     });
     for (_, more) in responses {
@@ -167,10 +167,10 @@ async fn open(request: &Request<'_>, producers: Vec<i64>) -> (OpenTransactions, 
     (all, failed_brokers)
 }
 
-const fn failed(broker: BrokerId, why: String) -> FailedBroker {
+const fn failed(broker: BrokerId, reason: String) -> FailedBroker {
     FailedBroker {
         broker,
-        why,
+        why: reason,
         is_away: false,
     }
 }

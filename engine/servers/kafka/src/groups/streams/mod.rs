@@ -16,7 +16,7 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 use millrace_operations::operations::Intent;
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
 use super::{call_group, exists, failure, operations};
@@ -30,46 +30,48 @@ pub(crate) async fn streams_group_heartbeat(
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
     let member = request.member_id.clone();
-    let answer = match request::heartbeat(request) {
+    let response = match request::heartbeat(request) {
         Ok(it) => call_group(shard, context, Request::StreamsHeartbeat(Box::new(it))).await,
         Err(message) => Response::Failed(Failure {
             code: ErrorCode::InvalidRequest,
             message: Some(message.to_owned()),
         }),
     };
-    let Response::StreamsHeartbeat(mut answer) = answer else {
-        let Failure { code, message } = failure(answer);
+    let Response::StreamsHeartbeat(mut response) = response else {
+        let Failure { code, message } = failure(response);
         return StreamsGroupHeartbeatResponse {
             error_code: code as i16,
             error_message: message,
             ..Default::default()
         };
     };
-    if !answer.missing_topics.is_empty() {
-        create_missing_topics(shard, context, &mut answer).await;
+    if !response.missing_topics.is_empty() {
+        create_missing_topics(shard, context, &mut response).await;
     }
-    response::heartbeat(member, *answer)
+    response::heartbeat(member, *response)
 }
 
 /// Creates topics until one fails, and adds the reason to the status. The next heartbeat retries.
 async fn create_missing_topics(
     shard: &Shard,
     context: &RequestContext,
-    answer: &mut StreamsHeartbeatResponse,
+    response: &mut StreamsHeartbeatResponse,
 ) {
-    for topic in &answer.missing_topics {
-        if let Err(refusal) = create(shard, context, topic).await {
-            let mut statuses = answer.statuses.iter_mut();
+    for topic in &response.missing_topics {
+        if let Err(rejection) = create(shard, context, topic).await {
+            let mut statuses = response.statuses.iter_mut();
             if let Some(status) = statuses.find(|it| it.code == StatusCode::MissingInternalTopics) {
                 // The reason may quote a setting's value, which can be as long as a string field.
-                status.detail +=
-                    &format!("; cannot create {}: {:.1000}", topic.name, refusal.message);
+                status.detail += &format!(
+                    "; cannot create {}: {:.1000}",
+                    topic.name, rejection.message
+                );
             }
             return;
         }
     }
-    answer.heartbeat_interval_ms =
-        REBALANCE_HEARTBEAT_INTERVAL_MS.min(answer.heartbeat_interval_ms);
+    response.heartbeat_interval_ms =
+        REBALANCE_HEARTBEAT_INTERVAL_MS.min(response.heartbeat_interval_ms);
 }
 
 /// Creates a topic with the member's permissions and mutation quota, unless it exists.
@@ -77,7 +79,7 @@ async fn create(
     shard: &Shard,
     context: &RequestContext,
     topic: &InternalTopic,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     if exists(shard, &topic.name, 0) {
         return Ok(());
     }
@@ -93,8 +95,8 @@ async fn create(
     };
     match topics::create(shard, &context.caller(), new, Intent::Make).await {
         Ok(created) => context.has_changed(Intent::Make, i16::MIN, created.partitions),
-        Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => {}
-        Err(refusal) => return Err(refusal),
+        Err(rejection) if rejection.code == ErrorCode::TopicAlreadyExists => {}
+        Err(rejection) => return Err(rejection),
     }
     Ok(())
 }

@@ -15,10 +15,10 @@ use millrace_kafka::{
 
 pub(super) fn heartbeat(
     member_id: String,
-    answer: StreamsHeartbeatResponse,
+    response: StreamsHeartbeatResponse,
 ) -> StreamsGroupHeartbeatResponse {
-    let assigned = answer.assignment.as_ref();
-    let endpoints = answer.endpoints.map(|all| {
+    let assigned = response.assignment.as_ref();
+    let endpoints = response.endpoints.map(|all| {
         list(all, |(address, served)| StreamsEndpointToPartitions {
             user_endpoint: endpoint(address),
             active_partitions: partitions(served.active),
@@ -27,17 +27,17 @@ pub(super) fn heartbeat(
     });
     StreamsGroupHeartbeatResponse {
         member_id,
-        member_epoch: answer.member_epoch,
-        heartbeat_interval_ms: signed(answer.heartbeat_interval_ms),
+        member_epoch: response.member_epoch,
+        heartbeat_interval_ms: signed(response.heartbeat_interval_ms),
         // With a null list, the client would keep its previous statuses.
-        status: Some(list(answer.statuses, |it| StreamsStatus {
+        status: Some(list(response.statuses, |it| StreamsStatus {
             status_code: it.code as i8,
             status_detail: it.detail,
         })),
         active_tasks: assigned.map(|it| tasks(&it.active)),
         standby_tasks: assigned.map(|it| tasks(&it.standby)),
         warmup_tasks: assigned.map(|_| Vec::new()),
-        endpoint_information_epoch: answer.endpoint_epoch,
+        endpoint_information_epoch: response.endpoint_epoch,
         partitions_by_user_endpoint: endpoints,
         ..Default::default()
     }

@@ -16,13 +16,13 @@ async fn return_lacking(batches: u64, min_in_sync: u32) -> Rc<World> {
     until("broker 1 leads", || leader.partition.is_leader()).await;
     world.lose(2);
     let (outcomes, value) = (Rc::<Outcomes>::default(), "v".repeat(30_000));
-    for place in 0..batches {
+    for slot in 0..batches {
         leader
-            .produce((&outcomes, place), Acks::Leader, &value)
+            .produce((&outcomes, slot), Acks::Leader, &value)
             .unwrap();
-        until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        until("it is acknowledged", || outcomes.of(slot).is_some()).await;
     }
-    world.find_again(2);
+    world.reconnect(2);
     world
 }
 

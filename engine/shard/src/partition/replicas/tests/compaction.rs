@@ -18,10 +18,10 @@ const MEANWHILE: u64 = 2_000;
 const LATER: Timestamp = Timestamp(2_000_000);
 
 fn produce(broker: &Broker, outcomes: &Rc<Outcomes>, places: std::ops::Range<u64>) {
-    for place in places {
-        let key = format!("key {}", place % KEYS);
+    for slot in places {
+        let key = format!("key {}", slot % KEYS);
         let record = (Some(&key[..]), "a value");
-        let produced = broker.produce_keyed((outcomes, place), Acks::All, record);
+        let produced = broker.produce_keyed((outcomes, slot), Acks::All, record);
         produced.unwrap();
     }
 }
@@ -87,7 +87,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
         assert_eq!(first.header().record_count, 0);
         assert!(first.next_offset() > Offset(BEFORE * 10));
 
-        world.find_again(2);
+        world.reconnect(2);
         until("the follower is in sync", || world.in_sync() == [1, 2]).await;
         let expected = newest(&leader).await;
         assert_eq!(expected.len() as u64, KEYS);
@@ -106,7 +106,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
         until("broker 2 leads", || follower.partition.is_leader()).await;
         produce(&follower, &outcomes, all..all + 10);
         until("all is acknowledged", || outcomes.len() as u64 == all + 10).await;
-        world.find_again(1);
+        world.reconnect(1);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(newest(&leader).await, newest(&follower).await);
     });
@@ -125,14 +125,14 @@ fn uncommitted_records_are_not_compacted() {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })
         .await;
-        for place in 0..BEFORE {
+        for slot in 0..BEFORE {
             let record = (Some("key"), "a value");
-            let produced = leader.produce_keyed((&outcomes, place), Acks::Leader, record);
+            let produced = leader.produce_keyed((&outcomes, slot), Acks::Leader, record);
             produced.unwrap();
         }
         until("the leader has it", || outcomes.len() == BEFORE as usize).await;
         assert_eq!(compact(&leader).await, 0);
-        world.find_again(2);
+        world.reconnect(2);
         until("it is committed", || {
             leader.partition.high_watermark() == Offset(BEFORE * 10)
         })

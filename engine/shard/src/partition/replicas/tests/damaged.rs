@@ -21,10 +21,10 @@ async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
         world.lose(3);
     }
     let outcomes = &Rc::<Outcomes>::default();
-    for place in 0..BATCHES {
-        leader.produce((outcomes, place), Acks::All, "one").unwrap();
-        if place % 100 == 0 {
-            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+    for slot in 0..BATCHES {
+        leader.produce((outcomes, slot), Acks::All, "one").unwrap();
+        if slot % 100 == 0 {
+            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
         }
     }
     until("all is acknowledged", || {
@@ -47,17 +47,17 @@ async fn damage(world: &World, n: usize) {
 /// Produces until both replicas are in sync again, and compares them.
 async fn comes_back(world: &World) {
     let outcomes = &Rc::default();
-    let mut place = BATCHES;
+    let mut slot = BATCHES;
     let is_back = || {
         let damaged = |n| world.broker(n).partition.log().has_damage();
         world.in_sync() == [1, 2] && !damaged(1) && !damaged(2)
     };
     while !is_back() {
-        place += 1;
+        slot += 1;
         for n in [1, 2] {
             // A broker that is not the leader rejects the batch.
             let broker = world.broker(n);
-            let _ = broker.produce((outcomes, place * 2 + n as u64), Acks::Leader, "one");
+            let _ = broker.produce((outcomes, slot * 2 + n as u64), Acks::Leader, "one");
             if broker.partition.awaits_withdrawal() {
                 world.withdraw(&broker);
             }
@@ -107,7 +107,7 @@ fn the_last_isr_member_skips_no_record_of_an_eligible_replica() {
         millrace_runtime::sleep(Duration::from_millis(300)).await;
         assert_eq!(leader.partition.log().lost(), []);
         assert!(leader.partition.is_leader());
-        world.find_again(2);
+        world.reconnect(2);
         comes_back(&world).await;
     });
 }
@@ -115,18 +115,18 @@ fn the_last_isr_member_skips_no_record_of_an_eligible_replica() {
 /// Broker 1 appends the batches from `first` on alone, and then leads in a new epoch.
 async fn leads_again_with_more(world: &World, outcomes: &Rc<Outcomes>, first: u64) {
     let leader = world.broker(1);
-    for place in first..BATCHES {
+    for slot in first..BATCHES {
         leader
-            .produce((outcomes, place), Acks::Leader, "one")
+            .produce((outcomes, slot), Acks::Leader, "one")
             .unwrap();
-        if place % 100 == 99 {
-            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        if slot % 100 == 99 {
+            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
         }
     }
     // To be in sync in a new epoch, the follower needs all earlier records.
     let before = leader.partition.leader_epoch();
     world.lose(1);
-    world.find_again(1);
+    world.reconnect(1);
     until("it leads again", || {
         leader.partition.leads_in() > Some(before)
     })
@@ -149,7 +149,7 @@ fn an_eligible_replica_ending_just_after_the_damage_takes_over() {
         world.lose(2);
         leads_again_with_more(&world, &outcomes, 1).await;
         damage(&world, 1).await;
-        world.find_again(2);
+        world.reconnect(2);
         comes_back(&world).await;
     });
 }
@@ -164,7 +164,7 @@ fn records_also_missing_on_the_eligible_replica_are_skipped() {
         let outcomes = Rc::<Outcomes>::default();
         leads_again_with_more(&world, &outcomes, 0).await;
         world.damage(1);
-        world.find_again(2);
+        world.reconnect(2);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(leader.partition.log().lost().len(), 1);
     });
@@ -178,12 +178,10 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
         leader.produce_in_order((&outcomes, 0), 0).unwrap();
-        for place in 1..BATCHES {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
-            if place % 100 == 99 {
-                until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        for slot in 1..BATCHES {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
+            if slot % 100 == 99 {
+                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
         damage(&world, 1).await;
@@ -209,7 +207,7 @@ fn an_electable_replica_is_not_truncated() {
         millrace_runtime::sleep(Duration::from_millis(300)).await;
         assert!(leader.partition.log().has_damage());
         assert_eq!(leader.end(), BATCHES * 10);
-        world.find_again(3);
+        world.reconnect(3);
         until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
         assert!(!leader.partition.log().has_damage());
         assert!(leader.bytes().await == world.broker(2).bytes().await);
@@ -224,7 +222,7 @@ async fn damage_and_recover(world: &World, n: usize) {
     let last = Offset(world.broker(n).end() - 10);
     partition.log().truncate(last).await.unwrap_err();
     assert!(partition.is_damaged());
-    partition.see_to_damage();
+    partition.repair_if_damaged();
 }
 
 #[test]
@@ -236,9 +234,9 @@ fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_dama
         damage_and_recover(&world, 1).await;
         millrace_runtime::sleep(Duration::from_millis(300)).await;
         assert_eq!(leader.partition.log().lost(), []);
-        world.find_again(2);
+        world.reconnect(2);
         until("the other leads", || world.leader() == Some(2)).await;
-        world.find_again(3);
+        world.reconnect(3);
         until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
         assert_eq!(leader.partition.log().lost(), []);
         assert_eq!(leader.end(), BATCHES * 10);
@@ -256,7 +254,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
         until("it leads again", || leader.partition.is_leader()).await;
         assert!(!leader.partition.awaits_withdrawal());
         assert_eq!(leader.end(), BATCHES * 10);
-        world.find_again(2);
+        world.reconnect(2);
         comes_back(&world).await;
     });
 }
@@ -268,7 +266,7 @@ fn the_leader_skips_nothing_that_a_withdrawn_replica_still_has() {
         world.lose(2);
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage(&world, 1).await;
-        world.find_again(2);
+        world.reconnect(2);
         world.withdraw(&world.broker(2));
         comes_back(&world).await;
     });
@@ -282,7 +280,7 @@ fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
         millrace_runtime::sleep(Duration::from_millis(20)).await;
         damage_and_recover(&world, 2).await;
         damage_and_recover(&world, 1).await;
-        world.find_again(2);
+        world.reconnect(2);
         until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
         until("it leads again", || leader.partition.is_leader()).await;
     });

@@ -9,11 +9,11 @@ use millrace_runtime::sleep;
 
 use super::world::{Broker, Outcomes, World, run, until};
 
-/// Retries a batch until it is acknowledged, with a new `place` for each attempt.
-async fn produce(broker: &Broker, (outcomes, place): (&Rc<Outcomes>, &mut u64), acks: Acks) {
+/// Retries a batch until it is acknowledged, with a new `slot` for each attempt.
+async fn produce(broker: &Broker, (outcomes, slot): (&Rc<Outcomes>, &mut u64), acks: Acks) {
     loop {
-        *place += 1;
-        let at = *place;
+        *slot += 1;
+        let at = *slot;
         if broker.produce((outcomes, at), acks, "again").is_ok() {
             until("its fate is known", || outcomes.of(at).is_some()).await;
             if outcomes.of(at) == Some(ErrorCode::None) {
@@ -31,30 +31,28 @@ fn a_failed_leader_resigns_to_an_in_sync_replica() {
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        let mut place = 0;
+        let mut slot = 0;
         for _ in 0..50 {
-            produce(&first, (&outcomes, &mut place), Acks::All).await;
+            produce(&first, (&outcomes, &mut slot), Acks::All).await;
         }
         let acknowledged = first.end();
         world.fail_disk(1);
-        place += 1;
+        slot += 1;
         // The batch is admitted but never written.
-        first
-            .produce((&outcomes, place), Acks::All, "lost")
-            .unwrap();
-        until("its fate is known", || outcomes.of(place).is_some()).await;
-        assert_ne!(outcomes.of(place), Some(ErrorCode::None));
+        first.produce((&outcomes, slot), Acks::All, "lost").unwrap();
+        until("its fate is known", || outcomes.of(slot).is_some()).await;
+        assert_ne!(outcomes.of(slot), Some(ErrorCode::None));
         until("another leads", || world.leader() == Some(2)).await;
         let second = world.broker(2);
         until("and knows it", || second.partition.is_leader()).await;
         assert_eq!(world.in_sync(), [2, 3]);
-        produce(&second, (&outcomes, &mut place), Acks::All).await;
+        produce(&second, (&outcomes, &mut slot), Acks::All).await;
         assert!(
             second.end() >= acknowledged + 10,
             "nothing acknowledged is lost"
         );
-        let refused = first.produce((&outcomes, 0), Acks::Leader, "late");
-        assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower));
+        let rejected = first.produce((&outcomes, 0), Acks::Leader, "late");
+        assert_eq!(rejected, Err(ErrorCode::NotLeaderOrFollower));
     });
 }
 
@@ -67,19 +65,17 @@ fn the_only_in_sync_replica_stays_leader_and_rejects_writes() {
         world.lose(2);
         until("it is alone in sync", || world.in_sync() == [1]).await;
         let outcomes = Rc::<Outcomes>::default();
-        let mut place = 0;
-        produce(&first, (&outcomes, &mut place), Acks::All).await;
+        let mut slot = 0;
+        produce(&first, (&outcomes, &mut slot), Acks::All).await;
         world.fail_disk(1);
-        place += 1;
-        first
-            .produce((&outcomes, place), Acks::All, "lost")
-            .unwrap();
-        until("its fate is known", || outcomes.of(place).is_some()).await;
+        slot += 1;
+        first.produce((&outcomes, slot), Acks::All, "lost").unwrap();
+        until("its fate is known", || outcomes.of(slot).is_some()).await;
         until("it takes no more", || !first.partition.is_leader()).await;
         sleep(Duration::from_millis(50)).await;
         assert_eq!(world.leader(), Some(1), "there is no better one");
-        let refused = first.produce((&outcomes, 0), Acks::Leader, "late");
-        assert_eq!(refused, Err(ErrorCode::KafkaStorageError));
+        let rejected = first.produce((&outcomes, 0), Acks::Leader, "late");
+        assert_eq!(rejected, Err(ErrorCode::KafkaStorageError));
     });
 }
 
@@ -97,16 +93,16 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         until("its fate is known", || outcomes.of(1).is_some()).await;
         assert_eq!(outcomes.of(1), Some(ErrorCode::KafkaStorageError));
         drop(full);
-        let mut place = 10;
-        produce(&broker, (&outcomes, &mut place), Acks::All).await;
+        let mut slot = 10;
+        produce(&broker, (&outcomes, &mut slot), Acks::All).await;
         // This batch was in flight when the disk filled. A sequence gap would end the producer's
         // epoch.
         let behind = broker.produce_in_order((&outcomes, 2), 2);
         assert_eq!(behind, Err(ErrorCode::KafkaStorageError));
-        for (place, n) in [(3, 1), (4, 2)] {
-            broker.produce_in_order((&outcomes, place), n).unwrap();
+        for (slot, n) in [(3, 1), (4, 2)] {
+            broker.produce_in_order((&outcomes, slot), n).unwrap();
             until("it is stored", || {
-                outcomes.of(place) == Some(ErrorCode::None)
+                outcomes.of(slot) == Some(ErrorCode::None)
             })
             .await;
         }

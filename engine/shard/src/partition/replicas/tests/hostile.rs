@@ -52,7 +52,7 @@ async fn next<R: Record>(reader: &mut RecordReader, from: &flume::Receiver<Bytes
 }
 
 /// Reads until the leader rejects the stream.
-async fn refused(from: &flume::Receiver<Bytes>) {
+async fn rejected(from: &flume::Receiver<Bytes>) {
     let mut reader = opened::<ReplicaOpened>(from).await;
     loop {
         let record: LeaderRecord = next(&mut reader, from).await;
@@ -125,7 +125,7 @@ fn an_invalid_follower_position_is_rejected_and_ignored() {
         for case in cases {
             let (out, from) = world.stream_to(&leader, BrokerId(9), open_as(9, 10_000));
             out.send_async(bytes(&case)).await.unwrap();
-            refused(&from).await;
+            rejected(&from).await;
         }
         // An invalid record closes the stream.
         let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, 10_000));
@@ -141,7 +141,7 @@ fn an_invalid_follower_position_is_rejected_and_ignored() {
             ..whole
         };
         out.send_async(bytes(&beyond)).await.unwrap();
-        refused(&from).await;
+        rejected(&from).await;
         assert!(leader.partition.high_watermark() <= Offset(10));
     });
 }
@@ -211,33 +211,33 @@ fn lies(frames: &[u8]) -> Vec<(LeaderBody, Vec<u8>)> {
         len: u32::try_from(len).unwrap(),
         mark,
     };
-    let mut rotten = frames.to_vec();
-    *rotten.last_mut().unwrap() ^= 1;
-    rotten[frames.len() / 2] ^= 1;
-    let most = Offset(u64::MAX);
+    let mut corrupted = frames.to_vec();
+    *corrupted.last_mut().unwrap() ^= 1;
+    corrupted[frames.len() / 2] ^= 1;
+    let max = Offset(u64::MAX);
     vec![
         // Longer than any run and than the shard's memory.
         (run(u32::MAX as usize, mark(10)), Vec::new()),
         (run(MAX_FRAME_LEN + 8, mark(10)), vec![0; 100]),
         (run(0, mark(10)), Vec::new()),
         (run(500, mark(10)), vec![7; 500]),
-        (run(frames.len(), mark(10)), rotten),
+        (run(frames.len(), mark(10)), corrupted),
         // Valid frames that are not contiguous with the log.
         (run(frames.len(), mark(10)), frames.to_vec()),
         (
             LeaderBody::Diverging {
                 epoch: LeaderEpoch(9),
-                end: most,
+                end: max,
             },
             Vec::new(),
         ),
-        (LeaderBody::OutOfRange(most), Vec::new()),
+        (LeaderBody::OutOfRange(max), Vec::new()),
         (LeaderBody::Tier { len: 4 }, vec![9; 4]),
         (LeaderBody::TieredStart { len: 200 }, vec![9; 200]),
         (
             LeaderBody::Snapshot {
                 len: 4,
-                offset: most,
+                offset: max,
             },
             vec![0; 4],
         ),
@@ -262,7 +262,7 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
         let (liar, receiver) = flume::bounded(8);
         *world.liar.borrow_mut() = Some(liar);
         world.lose(2);
-        world.find_again(2);
+        world.reconnect(2);
         for (body, behind) in lies(&frames) {
             let (out, from) = receiver.recv_async().await.unwrap();
             let hello = ReplicaOpened {

@@ -37,14 +37,12 @@ fn appends_are_acknowledged_after_full_replication() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..200 {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
+        for slot in 0..200 {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         assert_eq!(outcomes.len(), 0, "nobody has anything yet");
         until("all is acknowledged", || outcomes.len() == 200).await;
-        assert!((0..200).all(|place| outcomes.of(place) == Some(ErrorCode::None)));
+        assert!((0..200).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
         same(&world, &[1, 2, 3], 2000).await;
         assert_eq!(world.in_sync(), [1, 2, 3]);
         for n in 1..=3 {
@@ -52,8 +50,8 @@ fn appends_are_acknowledged_after_full_replication() {
         }
         let follower = world.broker(2);
         assert!(!follower.partition.is_leader());
-        let refused = follower.produce((&outcomes, 200), Acks::Leader, "one");
-        assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower));
+        let rejected = follower.produce((&outcomes, 200), Acks::Leader, "one");
+        assert_eq!(rejected, Err(ErrorCode::NotLeaderOrFollower));
     });
 }
 
@@ -64,13 +62,11 @@ fn replication_waiters_of_a_removed_partition_are_notified() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..3 {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
+        for slot in 0..3 {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         leader.partition.end(ErrorCode::UnknownTopicId);
-        assert!((0..3).all(|place| outcomes.of(place) == Some(ErrorCode::UnknownTopicId)));
+        assert!((0..3).all(|slot| outcomes.of(slot) == Some(ErrorCode::UnknownTopicId)));
         assert_eq!(leader.partition.unsettled(), 0);
     });
 }
@@ -82,13 +78,11 @@ fn a_follower_receives_the_watermark_even_without_frames() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..30 {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
-            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        for slot in 0..30 {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
+            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
             let follower = world.broker(2);
-            let end = Offset((place + 1) * 10);
+            let end = Offset((slot + 1) * 10);
             until("the follower knows", || {
                 follower.partition.high_watermark() == end
             })
@@ -104,10 +98,8 @@ fn a_follower_removes_nothing_that_its_leader_has() {
         let (leader, follower) = (world.broker(1), world.broker(2));
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..1_000 {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
+        for slot in 0..1_000 {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         until("all is acknowledged", || outcomes.len() == 1_000).await;
         same(&world, &[1, 2], 10_000).await;
@@ -139,19 +131,19 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..20 {
-            first.produce((&outcomes, place), Acks::All, "one").unwrap();
+        for slot in 0..20 {
+            first.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         until("all is acknowledged", || outcomes.len() == 20).await;
 
         world.lose(1);
         // The leader has not yet noticed that it is isolated.
-        for place in 1000..1000 + DIVERGENT_BATCHES {
+        for slot in 1000..1000 + DIVERGENT_BATCHES {
             first
-                .produce((&outcomes, place), Acks::Leader, "lost")
+                .produce((&outcomes, slot), Acks::Leader, "lost")
                 .unwrap();
             first
-                .produce((&outcomes, place + DIVERGENT_BATCHES), Acks::All, "lost")
+                .produce((&outcomes, slot + DIVERGENT_BATCHES), Acks::All, "lost")
                 .unwrap();
         }
         let last = 1000 + DIVERGENT_BATCHES - 1;
@@ -167,18 +159,16 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
             second.partition.visible_end() == Some(Offset(200))
         })
         .await;
-        for place in 200..210 {
-            second
-                .produce((&outcomes, place), Acks::All, "two")
-                .unwrap();
+        for slot in 200..210 {
+            second.produce((&outcomes, slot), Acks::All, "two").unwrap();
         }
         until("the new leader's are acknowledged", || {
-            (200..210).all(|place| outcomes.of(place) == Some(ErrorCode::None))
+            (200..210).all(|slot| outcomes.of(slot) == Some(ErrorCode::None))
         })
         .await;
         assert_eq!(world.in_sync(), [2, 3]);
 
-        world.find_again(1);
+        world.reconnect(1);
         until("what waited at broker 1 is told", || {
             outcomes.of(last + DIVERGENT_BATCHES).is_some()
         })
@@ -198,10 +188,8 @@ fn a_readded_replica_is_distinct_from_its_predecessor() {
         let leader = world.broker(1);
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..10 {
-            leader
-                .produce((&outcomes, place), Acks::All, "one")
-                .unwrap();
+        for slot in 0..10 {
+            leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         same(&world, &[1, 2], 100).await;
         world.empty(2).await;
@@ -220,13 +208,13 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the leader is alone in sync", || world.in_sync() == [1]).await;
         world.losing.set(2);
-        world.find_again(2);
+        world.reconnect(2);
         until("it is proposed", || world.losing.get() < 2).await;
         world.lose(2);
         leader.produce((&outcomes, 1), Acks::All, "one").unwrap();
         until("all is acknowledged", || outcomes.len() == 2).await;
-        assert!((0..2).all(|place| outcomes.of(place) == Some(ErrorCode::None)));
-        world.find_again(2);
+        assert!((0..2).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
+        world.reconnect(2);
         same(&world, &[1, 2], 20).await;
         until("both are in sync", || world.in_sync() == [1, 2]).await;
     });
@@ -254,8 +242,8 @@ fn nothing_is_acknowledged_below_min_isr() {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })
         .await;
-        let refused = leader.produce((&outcomes, 2), Acks::All, "one");
-        assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas));
+        let rejected = leader.produce((&outcomes, 2), Acks::All, "one");
+        assert_eq!(rejected, Err(ErrorCode::NotEnoughReplicas));
         let end = leader.end();
         leader.produce((&outcomes, 3), Acks::Leader, "one").unwrap();
         until("it has it", || outcomes.of(3) == Some(ErrorCode::None)).await;
@@ -264,7 +252,7 @@ fn nothing_is_acknowledged_below_min_isr() {
             Offset(10),
             "not committed"
         );
-        world.find_again(2);
+        world.reconnect(2);
         until("two are in sync", || world.in_sync() == [1, 2]).await;
         until("it is committed", || {
             leader.partition.high_watermark() == Offset(end + 10)
@@ -289,16 +277,16 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
         until("it is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
         world.lose(3);
-        for place in 1..3000 {
+        for slot in 1..3000 {
             leader
-                .produce((&outcomes, place), Acks::All, "some more of a value")
+                .produce((&outcomes, slot), Acks::All, "some more of a value")
                 .unwrap();
-            if place % 100 == 0 {
-                until("it is acknowledged", || outcomes.of(place).is_some()).await;
+            if slot % 100 == 0 {
+                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
         until("all is acknowledged", || outcomes.len() == 3000).await;
-        world.find_again(2);
+        world.reconnect(2);
         same(&world, &[1, 2], 30_000).await;
         // The offset is inside a batch. A replica that resets copies the whole batch.
         let start = leader.partition.delete_before(Some(Offset(25_005))).await;
@@ -308,7 +296,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
             other.partition.log().log_start() == Offset(25_005)
         })
         .await;
-        world.find_again(3);
+        world.reconnect(3);
         until("broker 3 is in sync", || world.in_sync() == [1, 2, 3]).await;
         let third = world.broker(3);
         until("the new replica starts there, too", || {
@@ -328,14 +316,14 @@ fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
         let (outcomes, value) = (Rc::<Outcomes>::default(), "much".repeat(25 << 10));
-        for place in 0..60 {
+        for slot in 0..60 {
             leader
-                .produce((&outcomes, place), Acks::All, &value)
+                .produce((&outcomes, slot), Acks::All, &value)
                 .unwrap();
-            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
         }
         assert_eq!(world.load_samples.get(), 0, "nobody catches up yet");
-        world.find_again(2);
+        world.reconnect(2);
         same(&world, &[1, 2], 600).await;
         // The leader samples the producer load before and after it pauses the catch-up.
         assert!(
@@ -356,24 +344,24 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
         world.lose(2);
         world.lose(3);
         let outcomes = Rc::<Outcomes>::default();
-        for place in 0..PRODUCERS as u64 {
+        for slot in 0..PRODUCERS as u64 {
             let stamp = Some(ProducerStamp {
-                id: ProducerId(place.cast_signed()),
+                id: ProducerId(slot.cast_signed()),
                 epoch: ProducerEpoch(0),
                 base_sequence: Sequence(0),
             });
             leader
-                .produce_of((&outcomes, place), Acks::All, (None, ""), stamp)
+                .produce_of((&outcomes, slot), Acks::All, (None, ""), stamp)
                 .unwrap();
-            if place % 500 == 499 {
-                until("it is acknowledged", || outcomes.of(place).is_some()).await;
+            if slot % 500 == 499 {
+                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
         leader.partition.delete_before(None).await.unwrap();
         let producers = |n| world.broker(n).partition.log().producers();
         for (n, level) in [(2, QUEUES - 1), (3, QUEUES)] {
             world.level.set(level);
-            world.find_again(n);
+            world.reconnect(n);
             until("it has caught up", || world.broker(n).end() == leader.end()).await;
         }
         assert!(producers(2).len() < PRODUCERS / 2);
@@ -389,9 +377,9 @@ fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
         let (leader, outcomes) = (world.broker(1), Rc::<Outcomes>::default());
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
-        let commit = async |place| {
-            leader.produce((&outcomes, place), Acks::All, "v").unwrap();
-            until("it is acknowledged", || outcomes.of(place).is_some()).await;
+        let commit = async |slot| {
+            leader.produce((&outcomes, slot), Acks::All, "v").unwrap();
+            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
         };
         commit(0).await;
         let slow_maintenance = async {

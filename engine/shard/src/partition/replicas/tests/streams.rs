@@ -34,7 +34,7 @@ fn only_a_follower_outside_the_isr_waits_for_the_catch_up_window() {
 
             world.lose(2);
             commit(&world).await;
-            world.find_again(2);
+            world.reconnect(2);
             until("catch-up waits", || window.waiters() == 1).await;
             assert!(follower.end() < leader.end());
 

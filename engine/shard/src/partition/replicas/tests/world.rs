@@ -24,7 +24,7 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::partition::{Acks, ReplicaSettings};
 use millrace_replication::quorum::Index;
-use millrace_replication::{Override, Refusal};
+use millrace_replication::{Override, Rejection};
 use millrace_runtime::{Class, Kind, Start, sleep, spawn};
 use millrace_storage::disk::ShardDisk;
 use millrace_storage::disk::files::FileDisk;
@@ -262,13 +262,13 @@ impl World {
                     // Simulate the delay of a remote controller.
                     sleep(Duration::from_millis(2)).await;
                     let Some(world) = world else {
-                        return Err(Refusal::new(
+                        return Err(Rejection::new(
                             ErrorCode::BrokerNotAvailable,
                             "the test is over",
                         ));
                     };
-                    let answer = world.propose(id, &command);
-                    answer.map_err(|code| Refusal::new(code, "refused"))
+                    let response = world.propose(id, &command);
+                    response.map_err(|code| Rejection::new(code, "refused"))
                 })
             }),
         });
@@ -321,8 +321,8 @@ impl World {
         let index = Index(self.index.get());
         let applied = self.cluster.borrow_mut().apply(index, command);
         applied
-            .map(|applied| applied.answer)
-            .map_err(|refusal| refusal.code)
+            .map(|applied| applied.response)
+            .map_err(|rejection| rejection.code)
     }
 
     fn propose(&self, from: BrokerId, command: &Command) -> Result<CommandResult, ErrorCode> {
@@ -333,9 +333,9 @@ impl World {
             // An isolated broker cannot reach the controller either.
             return Err(ErrorCode::RequestTimedOut);
         }
-        let answer = self.apply(command);
+        let response = self.apply(command);
         self.publish();
-        answer
+        response
     }
 
     /// Publishes the metadata to the unfenced brokers.
@@ -377,7 +377,7 @@ impl World {
     }
 
     /// Reconnects an isolated broker.
-    pub(super) fn find_again(&self, n: usize) {
+    pub(super) fn reconnect(&self, n: usize) {
         let found = self.broker(n);
         let concerns = |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
         self.apart.borrow_mut().retain(|pair| !concerns(pair));
@@ -516,8 +516,8 @@ impl FindPartition for OnlyPartition {
         (log == self.0.id()).then(|| Rc::clone(&self.0))
     }
 
-    async fn find(&self, _: LogId) -> Result<Rc<Partition>, Refusal> {
-        Err(Refusal::new(ErrorCode::UnknownTopicId, "no such topic"))
+    async fn find(&self, _: LogId) -> Result<Rc<Partition>, Rejection> {
+        Err(Rejection::new(ErrorCode::UnknownTopicId, "no such topic"))
     }
 }
 
@@ -605,15 +605,15 @@ impl Link for Paths {
 pub(super) struct Outcomes(RefCell<BTreeMap<u64, ErrorCode>>);
 
 impl Settle for Outcomes {
-    fn settle(&self, place: LaneSlot, outcome: Outcome) {
-        let before = self.0.borrow_mut().insert(place.0, outcome.ack.error());
+    fn settle(&self, slot: LaneSlot, outcome: Outcome) {
+        let before = self.0.borrow_mut().insert(slot.0, outcome.ack.error());
         assert_eq!(before, None, "a slot is completed only once");
     }
 }
 
 impl Outcomes {
-    pub(super) fn of(&self, place: u64) -> Option<ErrorCode> {
-        self.0.borrow().get(&place).copied()
+    pub(super) fn of(&self, slot: u64) -> Option<ErrorCode> {
+        self.0.borrow().get(&slot).copied()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -676,7 +676,7 @@ impl Broker {
 
     pub(super) fn produce_of(
         &self,
-        (outcomes, place): (&Rc<Outcomes>, u64),
+        (outcomes, slot): (&Rc<Outcomes>, u64),
         acks: Acks,
         (key, value): (Option<&str>, &str),
         producer: Option<ProducerStamp>,
@@ -684,7 +684,7 @@ impl Broker {
         let mut builder = BatchBuilder::new();
         for _ in 0..10 {
             let none: [Header<'_>; 0] = [];
-            let value = format!("{value} {place}");
+            let value = format!("{value} {slot}");
             let now = Timestamp(1_000_000);
             builder
                 .append(key.map(str::as_bytes), Some(value.as_bytes()), none, now)
@@ -704,11 +704,11 @@ impl Broker {
             received_at: now,
             turn: now,
             completion: Rc::clone(outcomes) as _,
-            place: LaneSlot(place),
+            slot: LaneSlot(slot),
             acks,
         };
         let appended = self.partition.append(produced);
-        appended.map_err(|refusal| refusal.code)
+        appended.map_err(|rejection| rejection.code)
     }
 
     pub(super) fn end(&self) -> u64 {

@@ -55,8 +55,8 @@ impl Term {
         let claim = Claim {
             log: partition.id(),
             owner: owner.map_err(|error| match error {
-                StoreError::Unavailable(why) => BacklogCause::Store(why),
-                StoreError::Refused(why) => BacklogCause::Stopped(why),
+                StoreError::Unavailable(reason) => BacklogCause::Store(reason),
+                StoreError::Rejected(reason) => BacklogCause::Stopped(reason),
             })?,
             leader_epoch,
             nonce: random(),
@@ -87,14 +87,14 @@ impl Term {
         }
         let comparison = compare(shard, &**bucket, partition, stored, Some(leader_epoch)).await?;
         if comparison == Comparison::Differs && log.settings().tiers() {
-            let why = "the log does not match the records in the store, so it accepts no writes; copy its local records, then run `millctl storage restore-cluster` on a new cluster";
-            return Err(BacklogCause::Stopped(why.to_owned()));
+            let reason = "the log does not match the records in the store, so it accepts no writes; copy its local records, then run `millctl storage restore-cluster` on a new cluster";
+            return Err(BacklogCause::Stopped(reason.to_owned()));
         }
         let mut writer = Writer::claim(&cache, claim, clock::timestamp()).await?;
         let head = Rc::clone(writer.head());
         if head.serial <= known.serial {
-            let why = "the head in the store was replaced by an older version";
-            return Err(BacklogCause::Stopped(why.to_owned()));
+            let reason = "the head in the store was replaced by an older version";
+            return Err(BacklogCause::Stopped(reason.to_owned()));
         }
         let is_expired = head.tiered_end <= log.log_start();
         let differs = !is_expired
@@ -132,7 +132,7 @@ impl Term {
         let head = self.writer.head();
         self.confirmed.replace(Rc::clone(head));
         if partition.leads_in() == Some(head.leader_epoch) {
-            partition.learn_tier(head.state());
+            partition.record_tier(head.state());
         }
     }
 

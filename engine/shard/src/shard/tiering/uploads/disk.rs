@@ -80,14 +80,14 @@ impl Shard {
             && log.settings().uploads()
             && (log.estimate_len(backlog) > tolerated
                 || progress.eviction_failure.borrow().is_some());
-        let refuses =
+        let rejects =
             is_behind || log.settings().tiers() && partition.comparison() == Comparison::Differs;
         // The producers of a topic with delayed delivery append to its waiting log.
         if let Some(waiting) = self.open_partition(partition.id().companion(Companion::Waiting)) {
-            waiting.refuse_for_backlog(refuses);
+            waiting.reject_for_backlog(rejects);
         }
         let name = partition.name();
-        match (partition.refuse_for_backlog(refuses), refuses) {
+        match (partition.reject_for_backlog(rejects), rejects) {
             (false, true) if is_behind => {
                 millrace_log::error!(
                     partition = name,
@@ -102,7 +102,7 @@ impl Shard {
             }
             _ => {}
         }
-        refuses
+        rejects
     }
 
     fn request_eviction(self: &Rc<Self>) {

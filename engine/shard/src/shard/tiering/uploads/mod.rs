@@ -90,7 +90,7 @@ impl Shard {
             Box::pin(async move {
                 let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
                 let raised = shard.prepare_evictions(is_held).await;
-                raised.map_err(|refusal| io::Error::other(refusal.to_string()))
+                raised.map_err(|rejection| io::Error::other(rejection.to_string()))
             })
         }));
     }

@@ -15,7 +15,7 @@ use millrace_storage::ReadError;
 use millrace_tier::{AbortedRange, Bucket, DataObject, ObjectBuilder, Writer};
 
 use super::claim::Term;
-use super::policy::{AT_ONCE, Backlog, UploadPolicy, before};
+use super::policy::{Backlog, IMMEDIATELY, UploadPolicy, before};
 use super::reserve;
 use super::task::Uploader;
 use super::turn::log_failure;
@@ -63,14 +63,14 @@ impl Uploader {
             .oldest
             .set(since.map(|since| (committed, since)));
         if let Some(replacement) = self.term.as_ref().and_then(|it| it.replacement.as_ref()) {
-            return uploadable(partition, replacement.end).map(|_| AT_ONCE);
+            return uploadable(partition, replacement.end).map(|_| IMMEDIATELY);
         }
         let draft = self.draft(partition);
         let range = uploadable(partition, draft.end)?;
         // The turn reports the error.
         self.range_due(partition, range)
             .await
-            .unwrap_or(Some(AT_ONCE))
+            .unwrap_or(Some(IMMEDIATELY))
     }
 
     /// Uploads the objects that are due, and adds them to the draft.
@@ -232,7 +232,7 @@ impl Uploader {
                     return Ok(());
                 }
             }
-            time_slice.go_on().await;
+            time_slice.proceed().await;
         }
     }
 
@@ -293,7 +293,7 @@ fn uploadable(partition: &Partition, next: Offset) -> Option<Range<Offset>> {
 
 fn read_failure(partition: &Partition, error: &ReadError) -> BacklogCause {
     if matches!(error, ReadError::Damaged { .. }) {
-        partition.see_to_damage();
+        partition.repair_if_damaged();
     }
     log_failure(error)
 }

@@ -10,7 +10,7 @@ use crate::partition::PartitionLog;
 use crate::shard::stores::TierSettings;
 
 /// A deadline that has always passed.
-pub(super) const AT_ONCE: Timestamp = Timestamp(0);
+pub(super) const IMMEDIATELY: Timestamp = Timestamp(0);
 
 /// A filling disk uploads backlogs of this size without waiting for a full object.
 const EARLY_OBJECT_BYTES: u64 = 1 << 20;
@@ -58,7 +58,7 @@ impl UploadPolicy {
             .map_or(0, |lag| backlog.bytes.saturating_sub(lag))
         {
             0 => None,
-            surplus if surplus >= self.object_bytes => Some(AT_ONCE),
+            surplus if surplus >= self.object_bytes => Some(IMMEDIATELY),
             _ => Some(after(backlog.since.max(last_upload), self.interval)),
         };
         let by_age = self
@@ -110,8 +110,8 @@ pub(super) fn expiry_due(log: &PartitionLog) -> Option<Timestamp> {
     if !head.has_records() || !settings.cleanup_policy.deletes() {
         return None;
     }
-    if retention(log, &head, AT_ONCE).excess_bytes >= head.oldest_bytes.max(1) {
-        return Some(AT_ONCE);
+    if retention(log, &head, IMMEDIATELY).excess_bytes >= head.oldest_bytes.max(1) {
+        return Some(IMMEDIATELY);
     }
     Some(after(
         head.oldest,
@@ -134,7 +134,7 @@ pub(super) fn idle_until(log: &PartitionLog) -> Option<Timestamp> {
     let has_backlog = settings.uploads() && head.end.max(log.log_start()) < log.accepted_end();
     let is_held = settings.tiers() && log.holds_evictions();
     match has_backlog || is_held || head.trash_since.is_some() || is_outdated(log, &head) {
-        true => Some(AT_ONCE),
+        true => Some(IMMEDIATELY),
         false => expiry_due(log),
     }
 }

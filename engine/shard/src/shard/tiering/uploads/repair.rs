@@ -66,7 +66,7 @@ impl Uploader {
         let (end, cleaned_to) = (end.unwrap_or(entry).end, draft.cleaned_to.min(start));
         term.compaction = Compaction::default();
         let writer = &mut term.writer;
-        let replaced = self.upload_again(partition, bucket, writer, &entry, start..end);
+        let replaced = self.reupload(partition, bucket, writer, &entry, start..end);
         if let Err(cause) = replaced.await {
             writer.discard_uploads();
             return Err(cause);
@@ -78,7 +78,7 @@ impl Uploader {
     }
 
     /// Replaces the objects of `offsets`. The evicted records of the first are copied from it.
-    async fn upload_again(
+    async fn reupload(
         &self,
         partition: &Partition,
         bucket: &dyn Bucket,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use millrace_model::{ErrorCode, LeaderEpoch, LogId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Command;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_tier::{Head, Priority, TierError, load_head};
@@ -74,7 +74,7 @@ impl Shard {
         &self,
         partition: &Rc<Partition>,
         head: Option<Box<Head>>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (log, passed) = (partition.id(), &self.uploads().rollbacks.passed);
         if let Some(head) = head {
             let comparison = self
@@ -86,7 +86,7 @@ impl Shard {
                         partition.name()
                     );
                     millrace_log::warn!("{message}");
-                    Refusal::new(ErrorCode::KafkaStorageError, message)
+                    Rejection::new(ErrorCode::KafkaStorageError, message)
                 })?;
             partition.set_comparison(comparison);
             passed
@@ -149,7 +149,7 @@ impl Shard {
     }
 
     /// Repeats the elections that a standalone broker's older metadata lacks, as its restarts did.
-    async fn skip_epochs(&self, head: &Head) -> Result<(), Refusal> {
+    async fn skip_epochs(&self, head: &Head) -> Result<(), Rejection> {
         let missing = || {
             head.leader_epoch
                 .0

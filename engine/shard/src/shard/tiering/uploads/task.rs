@@ -9,7 +9,7 @@ use millrace_model::{LeaderEpoch, TierState, Timestamp};
 use millrace_runtime::{random, sleep};
 
 use super::claim::Term;
-use super::policy::{self, AT_ONCE, after};
+use super::policy::{self, IMMEDIATELY, after};
 use super::reserve;
 use crate::clock;
 use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
@@ -65,9 +65,9 @@ impl Uploader {
             first_serial,
             epoch: None,
             term: None,
-            last_upload: AT_ONCE,
-            last_commit: AT_ONCE,
-            next_deletion: AT_ONCE,
+            last_upload: IMMEDIATELY,
+            last_commit: IMMEDIATELY,
+            next_deletion: IMMEDIATELY,
             expires: false,
             backoff: Duration::ZERO,
         }
@@ -137,7 +137,7 @@ impl Uploader {
             self.progress.failure.take();
         }
         self.shard.start_verification(partition);
-        let refuses = self.shard.guard_disk(partition, &self.progress);
+        let rejects = self.shard.guard_disk(partition, &self.progress);
         let Some(epoch) = self.epoch else {
             follow_switching_off(partition);
             return Next::Wait(None);
@@ -145,10 +145,10 @@ impl Uploader {
         if partition.log().tier().has_records()
             && partition.log().settings().tiers()
             && !partition.holds_evictions()
-            && let Some(why) = self.shard.store_refusal()
+            && let Some(reason) = self.shard.store_rejection()
         {
             // An idle partition makes no request of its own that could fail.
-            return self.report(partition, Err(BacklogCause::Stopped(why)));
+            return self.report(partition, Err(BacklogCause::Stopped(reason)));
         }
         let due = self.due(partition).await;
         if due.is_none() && !partition.log().settings().tiers() {
@@ -158,7 +158,7 @@ impl Uploader {
         let now = clock::timestamp();
         if due.is_none_or(|due| due > now) && self.backoff.is_zero() {
             let wait = due.map(|due| Duration::from_millis(due.0.abs_diff(now.0)).min(MAX_SLEEP));
-            let recheck = refuses.then(|| self.longest_pause());
+            let recheck = rejects.then(|| self.longest_pause());
             return Next::Wait(wait.into_iter().chain(recheck).min());
         }
         let result = self.guarded_turn(partition, epoch).await;
@@ -209,7 +209,7 @@ impl Uploader {
         let is_held = partition.holds_evictions() && log.settings().tiers();
         let needs_repair = self.progress.repair.get().is_some();
         if is_held || needs_repair || self.expires || self.is_head_outdated(partition) {
-            return Some(AT_ONCE);
+            return Some(IMMEDIATELY);
         }
         let grace = self.shard.tier_settings().trash_grace;
         let head = match self

@@ -11,7 +11,7 @@ use millrace_tier::{Bucket, TierError, Writer};
 
 use super::claim::Term;
 use super::disk::DiskLevel;
-use super::policy::{self, AT_ONCE, after, before};
+use super::policy::{self, IMMEDIATELY, after, before};
 use super::task::Uploader;
 use crate::clock;
 use crate::partition::{BacklogCause, Partition, StoreRepair};
@@ -53,7 +53,7 @@ impl Uploader {
             DiskLevel::Normal => {
                 after(self.last_commit, self.shard.tier_settings().commit_interval)
             }
-            DiskLevel::Filling | DiskLevel::AtLimit => AT_ONCE,
+            DiskLevel::Filling | DiskLevel::AtLimit => IMMEDIATELY,
         }
     }
 
@@ -97,7 +97,7 @@ impl Uploader {
         Ok(())
     }
 
-    /// A store may refuse only deletions, so they back off without delaying uploads.
+    /// A store may reject only deletions, so they back off without delaying uploads.
     async fn empty_trash(
         &mut self,
         partition: &Partition,
@@ -151,9 +151,9 @@ impl Uploader {
             .highest_local_start(partition)
             .await
             .ok_or_else(|| {
-                let why =
+                let reason =
                     "switching tiering off waits until all in-sync replicas have stopped evicting";
-                BacklogCause::Log(why.to_owned())
+                BacklogCause::Log(reason.to_owned())
             })?;
         raise_log_start(partition, start, "tiered storage was switched off").await?;
         Ok(true)
@@ -182,14 +182,14 @@ async fn expire(
     let log = partition.log();
     let retention = policy::retention(log, &writer.draft().state(), clock::timestamp());
     let start = writer.expired_below(bucket, retention).await?;
-    let why = "beyond retention.ms or retention.bytes";
-    raise_log_start(partition, start.min(log.kept_from()), why).await
+    let reason = "beyond retention.ms or retention.bytes";
+    raise_log_start(partition, start.min(log.kept_from()), reason).await
 }
 
 async fn raise_log_start(
     partition: &Rc<Partition>,
     to: Offset,
-    why: &str,
+    reason: &str,
 ) -> Result<(), BacklogCause> {
     let from = partition.log_start();
     if to <= from {
@@ -203,7 +203,7 @@ async fn raise_log_start(
         from = from.0,
         to = to.0 - 1,
         records = to.0 - from.0,
-        why,
+        why = reason,
         "records removed"
     );
     Ok(())

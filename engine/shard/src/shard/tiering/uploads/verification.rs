@@ -49,11 +49,11 @@ impl Shard {
     /// Returns whether this cluster wrote the head, possibly before it lost its quorum, and has not purged it.
     pub(super) fn owns_head(&self, head: &Head) -> bool {
         let cluster = self.metadata.cluster();
-        let mut foundings = cluster
-            .founding()
+        let mut founding_ids = cluster
+            .founding_id()
             .into_iter()
-            .chain(cluster.former_foundings());
-        !head.is_purged && foundings.any(|it| it.to_bytes() == head.owner.founding)
+            .chain(cluster.former_founding_ids());
+        !head.is_purged && founding_ids.any(|it| it.to_bytes() == head.owner.founding)
     }
 
     /// Returns the first of a log's `offsets` that has no intact copy in the store, and the reason.
@@ -204,7 +204,7 @@ async fn confirm_eviction(
             Ok(checked) => {
                 next = checked;
                 log.confirm_eviction(checked);
-                shard.maintenance.note_deadline(id, clock::timestamp());
+                shard.maintenance.record_deadline(id, clock::timestamp());
             }
             Err((at, error)) => {
                 if !matches!(error, TierError::Bucket(_)) {

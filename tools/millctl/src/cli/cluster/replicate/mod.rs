@@ -132,7 +132,7 @@ fn check(goal: &Goal, layout: &Layout) -> Result<(), Failure> {
         return match layout.hidden_topics {
             0 => Ok(()),
             hidden => Err(Failure::new(
-                Exit::Refused,
+                Exit::Rejected,
                 format!(
                     "--all requires the permission to describe every topic, but {hidden} are \
                      hidden from this user; name the topics instead"
@@ -169,7 +169,7 @@ fn plan_for(goal: &Goal, layout: &Layout) -> Result<Vec<Reassignment>, Failure> 
              running and not decommissioned is {available}",
             goal.factor
         );
-        Failure::new(Exit::Refused, message)
+        Failure::new(Exit::Rejected, message)
     })
 }
 
@@ -292,7 +292,7 @@ async fn read_page(client: &Client, query: &str) -> Result<ReplicasDocument, Fai
             code: ErrorCode::InvalidRequest,
             ..
         } => Failure::new(
-            Exit::Refused,
+            Exit::Rejected,
             "this broker's release does not support the command; upgrade it, or use `millctl \
              cluster reassign`",
         ),

@@ -20,7 +20,7 @@ use millrace_storage::TombstoneRules;
 use millrace_tier::{Bucket, TierError, Writer};
 
 use super::claim::Term;
-use super::policy::{AT_ONCE, after};
+use super::policy::{IMMEDIATELY, after};
 use super::task::Uploader;
 use crate::clock;
 use crate::metrics::Counter;
@@ -74,7 +74,7 @@ impl Uploader {
             return earliest(partition.log());
         };
         match &term.compaction.ticket {
-            Some(ticket) => ticket.is_first().then_some(AT_ONCE),
+            Some(ticket) => ticket.is_first().then_some(IMMEDIATELY),
             None => term.compaction.due(partition.log(), &term.writer),
         }
     }
@@ -105,7 +105,7 @@ impl Uploader {
                     *state = Compaction::default();
                     self.count_pass(partition, totals);
                 }
-                Err(error) => self.note_failure(partition, state, error)?,
+                Err(error) => self.record_failure(partition, state, error)?,
             }
         }
         Ok(())
@@ -142,7 +142,7 @@ impl Uploader {
         state.pass.as_deref_mut()
     }
 
-    fn note_failure(
+    fn record_failure(
         &self,
         partition: &Partition,
         state: &mut Compaction,

@@ -6,7 +6,7 @@
 use millrace_model::{Offset, TierState, Timestamp, TopicSettings};
 use millrace_tier::{Entry, Head};
 
-use crate::shard::tiering::uploads::policy::AT_ONCE;
+use crate::shard::tiering::uploads::policy::IMMEDIATELY;
 
 /// The result of a lag without a limit.
 const NEVER: Timestamp = Timestamp(i64::MAX);
@@ -50,7 +50,7 @@ fn dirty_entries(
     head: &Head,
     settings: &TopicSettings,
 ) -> impl Iterator<Item = (Entry, Timestamp)> {
-    let (mut remaining, mut eligible) = (head.state().dirty_bytes, AT_ONCE);
+    let (mut remaining, mut eligible) = (head.state().dirty_bytes, IMMEDIATELY);
     let dirty = head
         .entries
         .iter()
@@ -58,7 +58,7 @@ fn dirty_entries(
     dirty.map(move |entry| {
         eligible = eligible
             .max(active_until(remaining, entry.first_appended, settings))
-            .max(plus(entry.youngest, settings.min_compaction_lag_ms));
+            .max(plus(entry.newest_timestamp, settings.min_compaction_lag_ms));
         remaining -= entry.bytes;
         (*entry, eligible)
     })
@@ -67,7 +67,7 @@ fn dirty_entries(
 /// Returns when a segment of this size and first append time would be rolled.
 fn active_until(bytes: u64, first_appended: Timestamp, settings: &TopicSettings) -> Timestamp {
     match bytes > settings.segment_bytes {
-        true => AT_ONCE,
+        true => IMMEDIATELY,
         false => plus(
             first_appended,
             settings.segment_ms.min(settings.max_compaction_lag_ms),

@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use millrace_model::{BrokerId, ErrorCode, LogId, PartitionId, TopicId};
 
 use super::shard_counts::ShardCounts;
-use super::{Cluster, MAX_REPLICAS, refuse};
-use crate::metadata::Refusal;
+use super::{Cluster, MAX_REPLICAS, reject};
+use crate::metadata::Rejection;
 
 /// A broker's current load.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Cluster {
         topic: TopicId,
         count: u32,
         replication: usize,
-    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    ) -> Result<Vec<Vec<BrokerId>>, Rejection> {
         self.place_avoiding(topic, count, replication, &BTreeSet::new())
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
         count: u32,
         replication: usize,
         nearly_full: &BTreeSet<BrokerId>,
-    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    ) -> Result<Vec<Vec<BrokerId>>, Rejection> {
         let mut loads = self.loads();
         if loads.iter().any(|load| !nearly_full.contains(&load.broker)) {
             for load in &mut loads {
@@ -87,7 +87,7 @@ impl Cluster {
         }
         let none_runs = !loads.iter().any(|load| load.is_active);
         if none_runs || replication == 0 || replication > loads.len().min(MAX_REPLICAS) {
-            return refuse(
+            return reject(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
                     "cannot place {replication} replicas on {} available brokers",
@@ -140,8 +140,8 @@ impl Cluster {
                 is_nearly_full: false,
                 own_leaders: ShardCounts::new(broker),
                 own_replicas: ShardCounts::new(broker),
-                leaders: self.tally.share(broker.id).leaders,
-                replicas: self.tally.share(broker.id).replicas,
+                leaders: self.counts.share(broker.id).leaders,
+                replicas: self.counts.share(broker.id).replicas,
             })
             .collect()
     }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use millrace_groups::{
     AlterOffsets, DescribedGroup, DescribedOffset, Failure, GroupType, Identity, Request, Response,
-    TopicAcls, TopicRights,
+    TopicAcls, TopicPermissions,
 };
 use millrace_model::ErrorCode;
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
 use millrace_security::rules::{Resource, Rules, Subject};
@@ -21,10 +21,10 @@ use millrace_shard::shard::Shard;
 use super::{Caller, CallerIdentity};
 
 /// The error code for an unauthorized topic.
-const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+const REJECTED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// The items removed from a request.
-pub(super) enum Withheld {
+pub(super) enum DeniedItems {
     Nothing,
     /// For each offset to commit or delete, in request order, whether it was denied.
     Places(Vec<bool>),
@@ -35,71 +35,77 @@ pub(super) enum Withheld {
 }
 
 /// Rejects a request, or removes its unauthorized items.
-pub(super) fn authorize(caller: &Caller<'_>, request: &mut Request) -> Result<Withheld, Refusal> {
-    if caller.rights.is_none() {
-        return Ok(Withheld::Nothing);
+pub(super) fn authorize(
+    caller: &Caller<'_>,
+    request: &mut Request,
+) -> Result<DeniedItems, Rejection> {
+    if caller.permissions.is_none() {
+        return Ok(DeniedItems::Nothing);
     }
     if let Some((operation, group)) = needed(request) {
         caller.may(operation, Resource::group(group))?;
     }
-    let uses = |operation, topic: &str| caller.has_right(operation, Resource::topic(topic));
+    let uses = |operation, topic: &str| caller.has_permission(operation, Resource::topic(topic));
     Ok(match request {
         Request::Commit(commit) => {
-            let is_refused = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
-            take_out(&mut commit.offsets, is_refused)
+            let is_rejected = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
+            remove_denied(&mut commit.offsets, is_rejected)
         }
         Request::CommitInTransaction(commit) => {
-            let is_refused = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
-            take_out(&mut commit.commit.offsets, is_refused)
+            let is_rejected = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
+            remove_denied(&mut commit.commit.offsets, is_rejected)
         }
         Request::DeleteOffsets { partitions, .. } => {
-            take_out(partitions, |(topic, _)| !uses(Operation::Read, topic))
+            remove_denied(partitions, |(topic, _)| !uses(Operation::Read, topic))
         }
         Request::StreamsHeartbeat(heartbeat) => {
             for topic in heartbeat.topology.iter().flat_map(|it| it.topics()) {
                 caller.may(Operation::Describe, Resource::topic(topic))?;
             }
-            Withheld::Nothing
+            DeniedItems::Nothing
         }
-        Request::DescribeStreams { .. } => Withheld::FromLists,
+        Request::DescribeStreams { .. } => DeniedItems::FromLists,
         Request::FetchOffsets(fetch) => match &mut fetch.partitions {
             Some(topics) => {
-                let refused = topics.extract_if(.., |(topic, _)| !uses(Operation::Describe, topic));
-                Withheld::Offsets(refused.flat_map(refused_offsets).collect())
+                let rejected =
+                    topics.extract_if(.., |(topic, _)| !uses(Operation::Describe, topic));
+                DeniedItems::Offsets(rejected.flat_map(rejected_offsets).collect())
             }
-            None => Withheld::FromLists,
+            None => DeniedItems::FromLists,
         },
         Request::ConsumerHeartbeat(heartbeat) => {
             let topics = heartbeat.subscribed_topics.iter().flatten();
             for topic in topics {
                 caller.may(Operation::Describe, Resource::topic(topic))?;
             }
-            Withheld::Nothing
+            DeniedItems::Nothing
         }
         Request::ShareHeartbeat(heartbeat) => {
             for topic in heartbeat.subscribed_topics.iter().flatten() {
                 caller.may(Operation::Describe, Resource::topic(topic))?;
             }
-            Withheld::Nothing
+            DeniedItems::Nothing
         }
         Request::Describe {
             only: Some(GroupType::Consumer | GroupType::Share),
             ..
-        } => Withheld::FromLists,
-        Request::List if !caller.can(Operation::Describe, Resource::CLUSTER) => Withheld::FromLists,
-        _ => Withheld::Nothing,
+        } => DeniedItems::FromLists,
+        Request::List if !caller.can(Operation::Describe, Resource::CLUSTER) => {
+            DeniedItems::FromLists
+        }
+        _ => DeniedItems::Nothing,
     })
 }
 
 /// Returns the permissions with which the caller's regular expression is resolved, or `None` if no
 /// ACLs apply to it.
-pub(super) fn topic_rights(shard: &Shard, caller: &Caller<'_>) -> Option<TopicRights> {
-    caller.rights?;
+pub(super) fn topic_permissions(shard: &Shard, caller: &Caller<'_>) -> Option<TopicPermissions> {
+    caller.permissions?;
     let principal = match caller.identity {
         CallerIdentity::User(user) => user.clone(),
         CallerIdentity::Anonymous | CallerIdentity::Broker(_) => Principal::anonymous(),
     };
-    Some(TopicRights {
+    Some(TopicPermissions {
         identity: Identity {
             principal: principal.as_str().to_owned(),
             address: caller.address,
@@ -156,13 +162,13 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
     Some((operation, group))
 }
 
-impl Withheld {
+impl DeniedItems {
     /// Returns the response if every item was denied, so that the coordinator is not needed.
     pub(super) fn is_all_of(&self, request: &Request) -> Option<Response> {
-        let Self::Places(refused) = self else {
+        let Self::Places(rejected) = self else {
             return None;
         };
-        let codes = vec![REFUSED; refused.len()];
+        let codes = vec![REJECTED; rejected.len()];
         match request {
             Request::Commit(commit) if commit.offsets.is_empty() => {
                 Some(Response::Committed(codes))
@@ -181,14 +187,14 @@ impl Withheld {
     pub(super) fn apply_to(self, caller: &Caller<'_>, response: Response) -> Response {
         let describes = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
         match (self, response) {
-            (Self::Places(refused), Response::Committed(codes)) => {
-                Response::Committed(in_places(&refused, codes))
+            (Self::Places(rejected), Response::Committed(codes)) => {
+                Response::Committed(in_places(&rejected, codes))
             }
-            (Self::Places(refused), Response::OffsetsDeleted(codes)) => {
-                Response::OffsetsDeleted(in_places(&refused, codes))
+            (Self::Places(rejected), Response::OffsetsDeleted(codes)) => {
+                Response::OffsetsDeleted(in_places(&rejected, codes))
             }
-            (Self::Offsets(refused), Response::Offsets(mut offsets)) => {
-                offsets.extend(refused);
+            (Self::Offsets(rejected), Response::Offsets(mut offsets)) => {
+                offsets.extend(rejected);
                 Response::Offsets(offsets)
             }
             (Self::FromLists, Response::Offsets(mut offsets)) => {
@@ -200,16 +206,16 @@ impl Withheld {
                     return Response::StreamsDescribed(group);
                 }
                 let message = "the group uses topics that the client may not describe";
-                refused(Refusal::new(REFUSED, message))
+                rejected(Rejection::new(REJECTED, message))
             }
             // The members' assignments reveal topic names.
             (Self::FromLists, Response::Described(group)) => {
                 let unknown = topics_of(&group).find(|topic| !describes(topic));
-                let refusal = unknown.map(|topic| {
+                let rejection = unknown.map(|topic| {
                     let topic = Resource::topic(topic);
-                    caller.refusal(Operation::Describe, topic)
+                    caller.rejection(Operation::Describe, topic)
                 });
-                refusal.map_or(Response::Described(group), refused)
+                rejection.map_or(Response::Described(group), rejected)
             }
             (_, response) => response,
         }
@@ -217,27 +223,27 @@ impl Withheld {
 }
 
 /// Removes the denied items and records their positions.
-fn take_out<T>(all: &mut Vec<T>, is_refused: impl Fn(&T) -> bool) -> Withheld {
-    let refused: Vec<bool> = all.iter().map(is_refused).collect();
-    if !refused.contains(&true) {
-        return Withheld::Nothing;
+fn remove_denied<T>(all: &mut Vec<T>, is_rejected: impl Fn(&T) -> bool) -> DeniedItems {
+    let rejected: Vec<bool> = all.iter().map(is_rejected).collect();
+    if !rejected.contains(&true) {
+        return DeniedItems::Nothing;
     }
-    let mut places = refused.iter();
+    let mut places = rejected.iter();
     all.retain(|_| !places.next().expect("there is one slot per item"));
-    Withheld::Places(refused)
+    DeniedItems::Places(rejected)
 }
 
 /// Merges the coordinator's codes with those of the denied items, in request order.
-fn in_places(refused: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
+fn in_places(rejected: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
     let mut codes = codes.into_iter();
-    let code = |is_refused: &bool| match is_refused {
-        true => REFUSED,
+    let code = |is_rejected: &bool| match is_rejected {
+        true => REJECTED,
         false => codes.next().unwrap_or(ErrorCode::UnknownServerError),
     };
-    refused.iter().map(code).collect()
+    rejected.iter().map(code).collect()
 }
 
-fn refused_offsets(
+fn rejected_offsets(
     (topic, partitions): (String, Vec<u32>),
 ) -> impl Iterator<Item = DescribedOffset> {
     let partitions = partitions.into_iter();
@@ -245,7 +251,7 @@ fn refused_offsets(
         topic: topic.clone(),
         partition,
         committed: None,
-        error: REFUSED,
+        error: REJECTED,
     })
 }
 
@@ -265,11 +271,11 @@ fn topics_of(group: &DescribedGroup) -> impl Iterator<Item = &str> {
         .map(String::as_str)
 }
 
-/// Converts a refusal to a coordinator response.
-pub(super) fn refused(refusal: Refusal) -> Response {
+/// Converts a rejection to a coordinator response.
+pub(super) fn rejected(rejection: Rejection) -> Response {
     Response::Failed(Failure {
-        code: refusal.code,
-        message: Some(refusal.message),
+        code: rejection.code,
+        message: Some(rejection.message),
     })
 }
 
@@ -280,18 +286,24 @@ mod tests {
     #[test]
     fn rejections_keep_the_positions_of_their_offsets() {
         let mut all = vec!["a", "secret", "b", "secret"];
-        let Withheld::Places(refused) = take_out(&mut all, |it| *it == "secret") else {
+        let DeniedItems::Places(rejected) = remove_denied(&mut all, |it| *it == "secret") else {
             panic!("something was refused");
         };
         assert_eq!(all, ["a", "b"]);
-        let codes = in_places(&refused, vec![ErrorCode::None, ErrorCode::StaleMemberEpoch]);
+        let codes = in_places(
+            &rejected,
+            vec![ErrorCode::None, ErrorCode::StaleMemberEpoch],
+        );
         let expected = [
             ErrorCode::None,
-            REFUSED,
+            REJECTED,
             ErrorCode::StaleMemberEpoch,
-            REFUSED,
+            REJECTED,
         ];
         assert_eq!(codes, expected);
-        assert!(matches!(take_out(&mut all, |_| false), Withheld::Nothing));
+        assert!(matches!(
+            remove_denied(&mut all, |_| false),
+            DeniedItems::Nothing
+        ));
     }
 }

@@ -10,7 +10,7 @@ use super::{Acl, NamedOwner, Partition, QuotaEntity};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The response for the proposer.
-    pub answer: CommandResult,
+    pub response: CommandResult,
     /// The changes, without duplicates and in a fixed order.
     pub changes: Vec<Changed>,
 }
@@ -93,8 +93,8 @@ pub enum Changed {
 
 impl Applied {
     pub(super) fn done(changes: Vec<Changed>) -> Self {
-        let answer = CommandResult::Done;
-        Self { answer, changes }
+        let response = CommandResult::Done;
+        Self { response, changes }
     }
 }
 

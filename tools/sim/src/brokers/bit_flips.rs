@@ -11,7 +11,7 @@ use super::ledger::Ledger;
 use super::machine::Machine;
 
 /// A flipped bit in a segment file.
-pub(super) struct Rot {
+pub(super) struct BitFlip {
     pub(super) machine: Rc<Machine>,
     path: PathBuf,
     byte: u64,
@@ -20,7 +20,7 @@ pub(super) struct Rot {
     value: Option<u8>,
 }
 
-impl Rot {
+impl BitFlip {
     /// Flips a bit of long-durable data in a log of the topic with this id. Returns `None` if there
     /// is no such data, or if it may be the only copy of uncommitted records, which would be lost
     /// by design.
@@ -65,7 +65,7 @@ impl Rot {
     }
 
     /// Restores the bit while the machine is down, unless the byte has been rewritten since.
-    pub(super) fn turn_back(self) {
+    pub(super) fn restore_bit(self) {
         let disk = self.machine.disk();
         if byte_at(&disk, &self.path, self.byte) == self.value {
             // The file is gone if the log was moved off this broker in the meantime.

@@ -16,19 +16,19 @@ struct InFlight {
     write: WriteId,
     /// The id whose state is written, or `None` for a write of tombstones.
     transactional_id: Option<String>,
-    answers: Vec<(Ticket, Response)>,
+    responses: Vec<(Ticket, Response)>,
 }
 
 /// The open requests, and the in-flight writes that their responses wait for.
 #[derive(Default)]
-pub(crate) struct TransactionAnswers {
+pub(crate) struct TransactionResponses {
     /// Tickets without a response yet.
     open: BTreeSet<Ticket>,
     next_write: u64,
     in_flight: VecDeque<InFlight>,
 }
 
-impl TransactionAnswers {
+impl TransactionResponses {
     /// Registers a new request.
     ///
     /// # Panics
@@ -57,14 +57,14 @@ impl TransactionAnswers {
         self.in_flight.push_back(InFlight {
             write,
             transactional_id: transactional_id.map(str::to_owned),
-            answers: Vec::new(),
+            responses: Vec::new(),
         });
         effects.push(Effect::Append { write, records });
         write
     }
 
     /// Responds once `write` is durable, or immediately if it is `None`.
-    pub(crate) fn answer(
+    pub(crate) fn respond_when_durable(
         &mut self,
         write: Option<WriteId>,
         ticket: Ticket,
@@ -73,21 +73,21 @@ impl TransactionAnswers {
     ) {
         match write.and_then(|write| self.find(write)) {
             Some(in_flight) if !is_planted(Planted::AnswerBeforeWritten) => {
-                in_flight.answers.push((ticket, response));
+                in_flight.responses.push((ticket, response));
             }
             _ => self.respond(ticket, response, effects),
         }
     }
 
     /// Responds once all writes are durable.
-    pub(crate) fn answer_after_all(
+    pub(crate) fn respond_after_all(
         &mut self,
         ticket: Ticket,
         response: Response,
         effects: &mut Vec<Effect>,
     ) {
         let last = self.in_flight.back().map(|last| last.write);
-        self.answer(last, ticket, response, effects);
+        self.respond_when_durable(last, ticket, response, effects);
     }
 
     /// Marks this write and all earlier ones as durable. Returns the completed writes with their
@@ -99,7 +99,7 @@ impl TransactionAnswers {
     ) -> Vec<(String, WriteId)> {
         let mut written = Vec::new();
         while let Some(done) = self.in_flight.pop_front_if(|first| first.write <= write) {
-            for (ticket, response) in done.answers {
+            for (ticket, response) in done.responses {
                 self.respond(ticket, response, effects);
             }
             written.extend(done.transactional_id.map(|id| (id, done.write)));

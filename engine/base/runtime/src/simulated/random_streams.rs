@@ -7,26 +7,26 @@ use std::time::Duration;
 use fastrand::Rng;
 
 /// Maximum calls of [`crate::is_over`] before it returns true.
-const MOST_QUESTIONS: u32 = 150;
+const MAX_QUERIES: u32 = 150;
 
 /// Minimum duration of a blocking job. The maximum is 2^[`DOUBLINGS`] times as long.
-const SHORTEST_JOB: Duration = Duration::from_micros(10);
+const MIN_JOB_DURATION: Duration = Duration::from_micros(10);
 const DOUBLINGS: u32 = 11;
 
 /// The random generators of a simulation, one per concern.
 #[derive(Debug)]
-pub(super) struct Draws {
+pub(super) struct RandomStreams {
     order: RefCell<Rng>,
     clocks: RefCell<Rng>,
     jobs: RefCell<Rng>,
     values: RefCell<Rng>,
-    questions: RefCell<Rng>,
-    questions_left: Cell<u32>,
+    queries: RefCell<Rng>,
+    queries_left: Cell<u32>,
     network: RefCell<Rng>,
     delays: RefCell<Rng>,
 }
 
-impl Draws {
+impl RandomStreams {
     pub(super) fn new(seed: u64) -> Self {
         let mut seeds = Rng::with_seed(seed);
         let mut next = || RefCell::new(seeds.fork());
@@ -35,8 +35,8 @@ impl Draws {
             clocks: next(),
             jobs: next(),
             values: next(),
-            questions: next(),
-            questions_left: Cell::new(0),
+            queries: next(),
+            queries_left: Cell::new(0),
             network: next(),
             delays: next(),
         }
@@ -59,7 +59,7 @@ impl Draws {
     /// Returns the duration of a blocking job, roughly log-uniformly distributed.
     pub(super) fn job_time(&self) -> Duration {
         let mut random = self.jobs.borrow_mut();
-        let shortest = SHORTEST_JOB * (1 << random.u32(..DOUBLINGS));
+        let shortest = MIN_JOB_DURATION * (1 << random.u32(..DOUBLINGS));
         shortest.mul_f64(1.0 + random.f64())
     }
 
@@ -75,12 +75,12 @@ impl Draws {
 
     /// Returns whether the calling task should yield.
     pub(super) fn should_yield(&self) -> bool {
-        if let Some(left) = self.questions_left.get().checked_sub(1) {
-            self.questions_left.set(left);
+        if let Some(left) = self.queries_left.get().checked_sub(1) {
+            self.queries_left.set(left);
             return false;
         }
-        let left = self.questions.borrow_mut().u32(..MOST_QUESTIONS);
-        self.questions_left.set(left);
+        let left = self.queries.borrow_mut().u32(..MAX_QUERIES);
+        self.queries_left.set(left);
         true
     }
 }

@@ -81,11 +81,11 @@ impl SourcedValue {
     }
 
     /// Builds an error that names the setting and its source, but not its value.
-    pub(super) fn refused(&self, why: impl Into<String>) -> ConfigError {
+    pub(super) fn rejected(&self, reason: impl Into<String>) -> ConfigError {
         ConfigError::NotHere {
             name: self.name.clone(),
             source_of_value: self.source.clone(),
-            why: why.into(),
+            why: reason.into(),
         }
     }
 
@@ -122,8 +122,9 @@ pub(super) struct Layer {
 impl Default for Layer {
     fn default() -> Self {
         let default = |key: &Key| {
-            let stated = SourcedValue::new(key.name, key.default, Source::Default, Origin::Default);
-            (key.name, stated)
+            let configured =
+                SourcedValue::new(key.name, key.default, Source::Default, Origin::Default);
+            (key.name, configured)
         };
         Self {
             keys: KEYS.iter().map(default).collect(),
@@ -135,22 +136,22 @@ impl Default for Layer {
 
 impl Layer {
     /// Sets a key, unless its present value takes precedence.
-    pub(super) fn set(&mut self, key: &'static str, stated: SourcedValue) {
-        if stated.overrides(self.winner(key)) {
-            self.replace(key, stated);
+    pub(super) fn set(&mut self, key: &'static str, configured: SourcedValue) {
+        if configured.overrides(self.winner(key)) {
+            self.replace(key, configured);
         }
     }
 
     /// Sets a key regardless of precedence.
-    pub(super) fn replace(&mut self, key: &'static str, stated: SourcedValue) {
-        let before = self.keys.insert(key, stated);
+    pub(super) fn replace(&mut self, key: &'static str, configured: SourcedValue) {
+        let before = self.keys.insert(key, configured);
         assert!(before.is_some(), "{key} is not a setting");
     }
 
     /// Sets a Kafka setting that is not a key, unless its present value takes precedence.
-    pub(super) fn set_kafka(&mut self, name: &'static str, stated: SourcedValue) {
-        if self.kafka(name).is_none_or(|old| stated.overrides(old)) {
-            self.others.insert(name, stated);
+    pub(super) fn set_kafka(&mut self, name: &'static str, configured: SourcedValue) {
+        if self.kafka(name).is_none_or(|old| configured.overrides(old)) {
+            self.others.insert(name, configured);
         }
     }
 
@@ -174,7 +175,7 @@ impl Layer {
     pub(super) fn settings_of_kafka(&self) -> BTreeMap<&'static str, String> {
         let others = self.others.iter();
         others
-            .map(|(name, stated)| (*name, shown(name, stated).to_owned()))
+            .map(|(name, configured)| (*name, shown(name, configured).to_owned()))
             .collect()
     }
 
@@ -185,16 +186,16 @@ impl Layer {
         default: &str,
         report: &mut Report,
     ) -> T {
-        let stated = self.winner(key);
-        T::parse(stated.text.trim()).unwrap_or_else(|expected| {
+        let configured = self.winner(key);
+        T::parse(configured.text.trim()).unwrap_or_else(|expected| {
             let port = default.rsplit(':').next();
             let port = port.filter(|port| port.parse::<u16>().is_ok());
             // Advertised addresses have no default port.
             let usual = if key.contains("quic") { "9644" } else { "9092" };
             let expected = expected.replace("{port}", port.unwrap_or(usual));
             let error = match T::MAY_HOLD_SECRET {
-                true => stated.refused(format!("expected {expected}")),
-                false => stated.invalid(&expected),
+                true => configured.rejected(format!("expected {expected}")),
+                false => configured.invalid(&expected),
             };
             report.reject_key(key, error);
             T::parse(default).expect("every default is valid")
@@ -203,10 +204,10 @@ impl Layer {
 }
 
 /// Returns the value of the Kafka setting `name` as it may be printed.
-pub(super) fn shown<'a>(name: &str, stated: &'a SourcedValue) -> &'a str {
+pub(super) fn shown<'a>(name: &str, configured: &'a SourcedValue) -> &'a str {
     match is_secret(name) {
         true => HIDDEN,
-        false => &stated.text,
+        false => &configured.text,
     }
 }
 
@@ -219,14 +220,14 @@ pub(super) fn is_secret(name: &str) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Report {
     errors: Vec<ConfigError>,
-    remarks: Vec<String>,
+    warnings: Vec<String>,
     /// Keys with an invalid value. Constraints on them are not checked, because that would report
     /// the same mistake twice.
     invalid_keys: Vec<&'static str>,
     /// Settings that have no effect, grouped by the explanation to show.
     without_effect: Vec<(&'static str, Vec<String>)>,
     /// Names that are not settings, such as those of plugins.
-    passed_over: Vec<String>,
+    ignored: Vec<String>,
 }
 
 impl Report {
@@ -247,20 +248,20 @@ impl Report {
         self.reject(ConfigError::Conflict(text.into()));
     }
 
-    pub(super) fn remark(&mut self, text: impl Into<String>) {
+    pub(super) fn add_warning(&mut self, text: impl Into<String>) {
         let text = text.into();
-        if !self.remarks.contains(&text) {
-            self.remarks.push(text);
+        if !self.warnings.contains(&text) {
+            self.warnings.push(text);
         }
     }
 
     /// Records that the setting `name` has no effect.
-    pub(super) fn explain(&mut self, why: &'static str, name: &str) {
+    pub(super) fn explain(&mut self, reason: &'static str, name: &str) {
         let mut groups = self.without_effect.iter_mut();
-        match groups.find(|(known, _)| *known == why) {
+        match groups.find(|(known, _)| *known == reason) {
             Some((_, names)) if names.iter().any(|known| known == name) => {}
             Some((_, names)) => names.push(name.to_owned()),
-            None => self.without_effect.push((why, vec![name.to_owned()])),
+            None => self.without_effect.push((reason, vec![name.to_owned()])),
         }
     }
 
@@ -272,8 +273,8 @@ impl Report {
         });
     }
 
-    pub(super) fn pass_over(&mut self, name: &str) {
-        self.passed_over.push(name.to_owned());
+    pub(super) fn ignore(&mut self, name: &str) {
+        self.ignored.push(name.to_owned());
     }
 
     pub(super) fn has_errors(&self) -> bool {
@@ -294,16 +295,16 @@ impl Report {
             1 => return Err(self.errors.remove(0)),
             _ => return Err(ConfigError::Several(self.errors)),
         }
-        if !self.passed_over.is_empty() {
-            let names = self.passed_over.join(", ");
-            let remark = format!("these are not broker settings and are ignored: {names}");
-            self.remarks.push(remark);
+        if !self.ignored.is_empty() {
+            let names = self.ignored.join(", ");
+            let warning = format!("these are not broker settings and are ignored: {names}");
+            self.warnings.push(warning);
         }
-        for (why, names) in &self.without_effect {
+        for (reason, names) in &self.without_effect {
             let names = names.join(", ");
-            self.remarks
-                .push(format!("these settings have no effect: {names}; {why}"));
+            self.warnings
+                .push(format!("these settings have no effect: {names}; {reason}"));
         }
-        Ok(self.remarks)
+        Ok(self.warnings)
     }
 }

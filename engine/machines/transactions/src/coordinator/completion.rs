@@ -20,22 +20,22 @@ impl Coordinator {
     }
 
     /// Handles a leader's response to a marker.
-    pub(super) fn marker_answered(
+    pub(super) fn handle_marker_response(
         &mut self,
         now: Timestamp,
         marker: MarkerId,
         codes: &[ErrorCode],
         effects: &mut Vec<Effect>,
     ) {
-        let Some(answered) = self.markers.answered(marker, codes) else {
+        let Some(responded) = self.markers.classify_response(marker, codes) else {
             return;
         };
-        let id = answered.transactional_id;
-        self.marked(now, &id, &answered.done, effects);
+        let id = responded.transactional_id;
+        self.marked(now, &id, &responded.done, effects);
         let Some(transaction) = self.transactions.get_mut(&id) else {
             return;
         };
-        match answered.given_up {
+        match responded.given_up {
             Some(code) if !transaction.is_given_up => {
                 transaction.is_given_up = true;
                 self.markers.give_up(&id);
@@ -45,7 +45,7 @@ impl Coordinator {
                 });
             }
             _ if transaction.is_given_up => {}
-            _ => self.markers.retry(now, (id, answered.refused)),
+            _ => self.markers.retry(now, (id, responded.rejected)),
         }
     }
 

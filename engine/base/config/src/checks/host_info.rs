@@ -8,8 +8,8 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use millrace_net::patiently;
-use millrace_runtime::Lacking;
+use millrace_net::retry_bind;
+use millrace_runtime::UnavailableReason;
 use millrace_storage::disk::BLOCK_LEN;
 
 use super::kernel::Kernel;
@@ -19,13 +19,13 @@ use crate::file_system::space;
 
 /// The host's capabilities and limits.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct HostInfo {
     /// The kernel release.
     pub kernel: String,
     /// Cores that this process may use.
     pub cores: usize,
     /// The reason io_uring is unavailable, if it is.
-    pub io_uring: Option<Lacking>,
+    pub io_uring: Option<UnavailableReason>,
     /// The sysctl `kernel.io_uring_disabled`, if it exists.
     pub io_uring_disabled: Option<u64>,
     /// The limit on locked memory, in bytes.
@@ -39,7 +39,7 @@ pub struct Facts {
     /// The reason the data directory is not writable, if it is not.
     pub unwritable: Option<String>,
     /// A broker file in the data directory that this process lacks permission to access.
-    pub kept_from_us: Option<PathBuf>,
+    pub inaccessible_file: Option<PathBuf>,
     /// A message that identifies the broker holding the directory's lock, if any.
     pub held: Option<String>,
     /// Whether the directory contains Apache Kafka data.
@@ -64,7 +64,7 @@ pub enum DirectIo {
     /// Direct I/O works.
     Works,
     /// Direct I/O failed, with the reason.
-    Refused(String),
+    Rejected(String),
     /// Not known, because the directory is not writable or the disk is full.
     Unknown,
 }
@@ -89,7 +89,7 @@ pub struct RLimit {
     pub hard: u64,
 }
 
-impl Facts {
+impl HostInfo {
     /// Inspects the host for a broker with this configuration. Creates the data directory if it is
     /// missing.
     #[must_use]
@@ -106,7 +106,7 @@ impl Facts {
             {
                 DirectIo::Unknown
             }
-            (None, Err(error)) => DirectIo::Refused(error.to_string()),
+            (None, Err(error)) => DirectIo::Rejected(error.to_string()),
         };
         Self {
             kernel: read_line("/proc/sys/kernel/osrelease").unwrap_or_else(|| "unknown".to_owned()),
@@ -118,7 +118,7 @@ impl Facts {
             user: user(),
             state_directory: state_directory(),
             unwritable,
-            kept_from_us: kept_from_us(&config.data_dir),
+            inaccessible_file: inaccessible_file(&config.data_dir),
             held: DataDir::probe(&config.data_dir)
                 .err()
                 .map(|error| error.to_string()),
@@ -180,8 +180,8 @@ fn user() -> (u32, u32) {
 
 /// Returns the first entry of the colon-separated `STATE_DIRECTORY` variable.
 fn state_directory() -> Option<PathBuf> {
-    let stated = std::env::var("STATE_DIRECTORY").ok()?;
-    let first = stated.split(':').next()?;
+    let configured = std::env::var("STATE_DIRECTORY").ok()?;
+    let first = configured.split(':').next()?;
     (!first.is_empty()).then(|| PathBuf::from(first))
 }
 
@@ -192,19 +192,19 @@ const WRITTEN: [&str; 4] = ["lock", "meta.properties", "metadata", "logs"];
 const READ: [&str; 3] = ["tls", "tls/cert.pem", "tls/key.pem"];
 
 /// Finds a file left by a broker that ran as another user, typically a first attempt as root.
-fn kept_from_us(directory: &Path) -> Option<PathBuf> {
+fn inaccessible_file(directory: &Path) -> Option<PathBuf> {
     let written = WRITTEN.map(|name| (name, libc::R_OK | libc::W_OK));
     let read = READ.map(|name| (name, libc::R_OK));
-    let refuses = |(name, access): &(&str, libc::c_int)| {
+    let rejects = |(name, access): &(&str, libc::c_int)| {
         let path = CString::new(directory.join(name).into_os_string().into_vec()).ok()?;
         // SAFETY: the pointer refers to a NUL-terminated string that outlives the call.
-        let answer =
+        let response =
             unsafe { libc::faccessat(libc::AT_FDCWD, path.as_ptr(), *access, libc::AT_EACCESS) };
-        let is_refused =
-            answer != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied;
-        is_refused.then(|| directory.join(name))
+        let is_rejected =
+            response != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied;
+        is_rejected.then(|| directory.join(name))
     };
-    written.iter().chain(&read).find_map(refuses)
+    written.iter().chain(&read).find_map(rejects)
 }
 
 fn make_writable(directory: &Path) -> io::Result<()> {
@@ -262,7 +262,7 @@ fn ports_in_use(config: &Config) -> Vec<PortInUse> {
             reason: error.to_string(),
         })
     };
-    let quic = patiently(|| UdpSocket::bind(config.quic)).err();
+    let quic = retry_bind(|| UdpSocket::bind(config.quic)).err();
     let setting = match config.named_listeners.is_empty() {
         true => "kafka",
         false => "listeners",
@@ -274,7 +274,7 @@ fn ports_in_use(config: &Config) -> Vec<PortInUse> {
         in_use(
             listener,
             address,
-            patiently(|| TcpListener::bind(address)).err(),
+            retry_bind(|| TcpListener::bind(address)).err(),
         )
     });
     in_use("quic", config.quic, quic)

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_model::{BrokerId, Timestamp};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{FoundingClaim, PeerAddress};
 
 /// A monotonic clock with timers.
@@ -45,7 +45,7 @@ pub trait PeerTransport: 'static {
     ///
     /// # Errors
     /// The broker was unreachable or did not respond. The request may still have taken effect.
-    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Refusal>;
+    async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection>;
 
     /// Returns whether the broker's host reports its port as closed, which means that the process
     /// has exited. Returns `false` after about a second if that is unknown.
@@ -56,7 +56,7 @@ pub trait PeerTransport: 'static {
 
     /// Supplies broker addresses learned from a peer. A transport that resolves addresses by other
     /// means can ignore them.
-    fn meet(&self, brokers: &[PeerAddress]) {
+    fn add_addresses(&self, brokers: &[PeerAddress]) {
         let _ = brokers;
     }
 }
@@ -107,8 +107,8 @@ pub struct NoPeers;
 impl PeerTransport for NoPeers {
     fn send(&self, _: BrokerId, _: Bytes) {}
 
-    async fn call(&self, to: BrokerId, _: Bytes) -> Result<Bytes, Refusal> {
-        Err(Refusal::new(
+    async fn call(&self, to: BrokerId, _: Bytes) -> Result<Bytes, Rejection> {
+        Err(Rejection::new(
             millrace_model::ErrorCode::NotController,
             format!("this broker is standalone and does not know broker {to}"),
         ))

@@ -11,7 +11,8 @@ use millrace_client::{
 use millrace_engine::config::Security;
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{
-    NATIVE_APIS, NativeApi, Need, On, RefusedBy, Requirement, Right, When, needs_of_native,
+    NATIVE_APIS, NativeApi, Need, On, RejectedBy, RequiredPermission, Requirement, When,
+    required_native_permissions,
 };
 use millrace_wire::{
     ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, QueueCommand,
@@ -26,7 +27,7 @@ use crate::rig::Rig;
 const PRINCIPAL: &str = "User:ANONYMOUS";
 
 /// The error codes of authorization failures.
-const REFUSALS: [ErrorCode; 4] = [
+const REJECTIONS: [ErrorCode; 4] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
     ErrorCode::ClusterAuthorizationFailed,
@@ -68,7 +69,7 @@ impl Sample {
         Self { shown, ..self }
     }
 
-    fn rule(&self, right: Right) -> AccessRule {
+    fn rule(&self, right: RequiredPermission) -> AccessRule {
         let (On::Named(kind) | On::Any(kind)) = right.on;
         let name = match kind {
             ResourceType::Topic => self.topic,
@@ -546,11 +547,11 @@ impl Cast {
     async fn check(&mut self, api: NativeApi, at: usize) {
         let log = self.prepare().await;
         let sample = &samples(api, log)[at];
-        let needs = match needs_of_native(api) {
+        let needs = match required_native_permissions(api) {
             Requirement::Nothing => {
                 self.allow(Vec::new()).await;
                 let text = self.call(sample).await;
-                assert!(refusals(&text).is_empty(), "{api:?}: {text}");
+                assert!(rejections(&text).is_empty(), "{api:?}: {text}");
                 return;
             }
             Requirement::Broker => return self.check_denied_to_all(api, sample).await,
@@ -561,12 +562,12 @@ impl Cast {
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new()).await;
         let text = self.call(sample).await;
-        let is_left_out = |need: &&Need| need.refusal == RefusedBy::LeftOut;
-        let is_refused = match needs.iter().all(is_left_out) {
-            true => refusals(&text).is_empty() && !text.contains(sample.shown),
-            false => !refusals(&text).is_empty(),
+        let is_left_out = |need: &&Need| need.rejection == RejectedBy::LeftOut;
+        let is_rejected = match needs.iter().all(is_left_out) {
+            true => rejections(&text).is_empty() && !text.contains(sample.shown),
+            false => !rejections(&text).is_empty(),
         };
-        if !is_refused {
+        if !is_rejected {
             self.faults
                 .push(format!("{api:?} without any right: {text}"));
         }
@@ -576,11 +577,11 @@ impl Cast {
             let rules: Vec<_> = others.map(|(_, need)| first(need)).collect();
             self.allow(rules).await;
             let text = self.call(sample).await;
-            let is_reported = match missing.refusal {
-                RefusedBy::Each(code) | RefusedBy::Whole(code) | RefusedBy::Part(code) => {
-                    refusals(&text).contains(&code)
+            let is_reported = match missing.rejection {
+                RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code) => {
+                    rejections(&text).contains(&code)
                 }
-                RefusedBy::LeftOut => refusals(&text).is_empty() && !text.contains(sample.shown),
+                RejectedBy::LeftOut => rejections(&text).is_empty() && !text.contains(sample.shown),
             };
             // A permission that another one implies cannot be missing.
             let is_implied = implies(&needs, at);
@@ -589,15 +590,15 @@ impl Cast {
                     .push(format!("{api:?} without {missing:?}: {text}"));
             }
         }
-        let most = needs.iter().map(|need| need.any_of.len()).max();
-        for alternative in 0..most.unwrap_or(0) {
+        let max = needs.iter().map(|need| need.any_of.len()).max();
+        for alternative in 0..max.unwrap_or(0) {
             let log = self.prepare().await;
             let sample = &samples(api, log)[at];
             let right = |need: &&Need| need.any_of[alternative.min(need.any_of.len() - 1)];
             let rules = needs.iter().map(|need| sample.rule(right(need)));
             self.allow(rules.collect()).await;
             let text = self.call(sample).await;
-            if !refusals(&text).is_empty() || !text.contains(sample.shown) {
+            if !rejections(&text).is_empty() || !text.contains(sample.shown) {
                 self.faults
                     .push(format!("{api:?} with {alternative}: {text}"));
             }
@@ -619,7 +620,7 @@ impl Cast {
         });
         self.allow(all.collect()).await;
         let text = self.call(sample).await;
-        if !refusals(&text).contains(&ErrorCode::ClusterAuthorizationFailed) {
+        if !rejections(&text).contains(&ErrorCode::ClusterAuthorizationFailed) {
             self.faults.push(format!("{api:?} by a user: {text}"));
         }
     }
@@ -640,18 +641,18 @@ fn implies(needs: &[&Need], at: usize) -> bool {
 }
 
 /// Returns the authorization errors in a response, at the top level or per item.
-fn refusals(text: &str) -> Vec<ErrorCode> {
+fn rejections(text: &str) -> Vec<ErrorCode> {
     // Match whole words, because digits inside an id are not an error code.
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     let is_group = text.starts_with("Group(") || text.starts_with("Error(");
     let reported: Vec<&str> = words.filter(|_| is_group).collect();
     let has = |code: &ErrorCode| reported.contains(&(*code as i16).to_string().as_str());
-    REFUSALS.into_iter().filter(has).collect()
+    REJECTIONS.into_iter().filter(has).collect()
 }
 
 /// Returns the required permissions of a request that no sample covers.
 fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
-    let Requirement::Needs(needs) = needs_of_native(api) else {
+    let Requirement::Needs(needs) = required_native_permissions(api) else {
         return Vec::new();
     };
     let kinds = needs.iter().map(|need| need.when);
@@ -707,7 +708,7 @@ async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
     let SampleRequest::Request(request) = &create.request else {
         panic!("topics are created by request");
     };
-    let Requirement::Needs([need]) = needs_of_native(NativeApi::CreateTopic) else {
+    let Requirement::Needs([need]) = required_native_permissions(NativeApi::CreateTopic) else {
         panic!("it needs one right");
     };
     let rules = need.any_of.iter().map(|right| create.rule(*right));
@@ -719,6 +720,6 @@ async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
     cast.unprivileged.request(&Request::InitProducerId).await;
     cast.allow(Vec::new()).await;
     stream.send.write_all(rest).await.unwrap();
-    let refusal = stream.refusal().await;
-    assert_eq!(refusal, ErrorCode::TopicAuthorizationFailed);
+    let rejection = stream.rejection().await;
+    assert_eq!(rejection, ErrorCode::TopicAuthorizationFailed);
 }

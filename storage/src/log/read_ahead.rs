@@ -10,21 +10,21 @@ use std::rc::Rc;
 
 /// The minimum read-ahead window: twice what a stream consumes at once when it resumes, so that the
 /// device reads the second half while the first is sent.
-const LEAST_AHEAD: usize = 8 * STRETCH_LEN;
+const MIN_READ_AHEAD: usize = 8 * STRETCH_LEN;
 
 /// The maximum read-ahead window per reader: twice the size of a large Fetch response.
-const MOST_AHEAD: usize = 8 << 20;
+const MAX_READ_AHEAD: usize = 8 << 20;
 
 impl<D: Disk> Log<D> {
     /// Loads the data after `next` in the background, if the read of `len` bytes that ended there
     /// was sequential. The window is twice the read size.
     pub(super) fn read_ahead(&self, from: Offset, next: Offset, len: usize) {
-        let is_sequential = self.shared.state.borrow_mut().note_read(from, next);
+        let is_sequential = self.shared.state.borrow_mut().record_read(from, next);
         let Some(spawner) = self.shared.storage.spawner.borrow().clone() else {
             return;
         };
         if is_sequential && self.shared.tail.borrow().find(next).is_none() {
-            let window = len.saturating_mul(2).clamp(LEAST_AHEAD, MOST_AHEAD);
+            let window = len.saturating_mul(2).clamp(MIN_READ_AHEAD, MAX_READ_AHEAD);
             self.fill_window(&spawner, next, window);
         }
     }
@@ -33,25 +33,26 @@ impl<D: Disk> Log<D> {
         let cache = &self.shared.storage.cache;
         let mut ahead = 0;
         while ahead < window && next < self.written_end() && !self.is_in_tail(next) {
-            let Some(mut place) = self.place(next) else {
+            let Some(mut block_range) = self.block_range(next) else {
                 return self.index_ahead(spawner, next);
             };
-            if !cache.is_at_hand(place.key, place.span.end) {
+            if !cache.is_cached_or_loading(block_range.key, block_range.span.end) {
                 // Read a whole stretch even if it extends past the window, so that the device gets
                 // few large reads instead of many small ones.
-                place = self.extended(place, STRETCH_LEN);
-                let Some(leave) = cache.reserve_ahead(place.len()) else {
+                block_range = self.extended(block_range, STRETCH_LEN);
+                let Some(leave) = cache.reserve_ahead(block_range.len()) else {
                     return;
                 };
-                let LoadOrWait::Load(loading) = cache.turn(place.key, place.end()) else {
+                let LoadOrWait::Load(loading) = cache.turn(block_range.key, block_range.end())
+                else {
                     return;
                 };
                 let log = self.clone();
-                let load = async move { log.load_ahead(place, leave, loading).await };
+                let load = async move { log.load_ahead(block_range, leave, loading).await };
                 spawner(Box::pin(load));
             }
-            ahead += place.len();
-            let Some(behind) = self.behind(&place) else {
+            ahead += block_range.len();
+            let Some(behind) = self.behind(&block_range) else {
                 return;
             };
             next = behind;
@@ -60,12 +61,12 @@ impl<D: Disk> Log<D> {
 
     async fn load_ahead(
         &self,
-        place: BlockRange,
+        block_range: BlockRange,
         leave: ReadAheadReservation,
         loading: Loading<D>,
     ) {
         // Errors are ignored here; the reader encounters and reports them itself.
-        if let Ok(Some(stretch)) = self.load(&place).await {
+        if let Ok(Some(stretch)) = self.load(&block_range).await {
             stretch.ahead.set(Some(leave));
             loading.done(Rc::new(stretch));
         }

@@ -4,17 +4,19 @@
 use millrace_kafka::*;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::{Acl, ResourceType};
-use millrace_security::requirements::{Need, On, RefusedBy, Requirement, Right, When, needs_of};
+use millrace_security::requirements::{
+    Need, On, RejectedBy, RequiredPermission, Requirement, When, required_permissions,
+};
 use millrace_testkit::share_group;
 
 use crate::client::{Kafka, batch, fetch_request, produce_request};
 use crate::delegation_tokens::{creation, enable_tokens};
-use crate::logins::{connect, connect_as, give_password};
+use crate::logins::{connect, connect_as, set_password};
 use crate::rig::Rig;
 use crate::share::consumer::{self, ACCEPT};
 
 /// The error codes of authorization failures.
-const REFUSALS: [ErrorCode; 5] = [
+const REJECTIONS: [ErrorCode; 5] = [
     ErrorCode::DelegationTokenAuthorizationFailed,
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
@@ -61,14 +63,14 @@ impl Sample {
     }
 
     fn needs(&self) -> Vec<Need> {
-        let Requirement::Needs(needs) = needs_of(self.request.api()) else {
+        let Requirement::Needs(needs) = required_permissions(self.request.api()) else {
             return Vec::new();
         };
         let applies = |need: &&Need| need.when == When::Always || self.when.contains(&need.when);
         needs.iter().filter(applies).copied().collect()
     }
 
-    fn rule(&self, right: Right) -> AclCreation {
+    fn rule(&self, right: RequiredPermission) -> AclCreation {
         let (On::Named(kind) | On::Any(kind)) = right.on;
         let name = match kind {
             ResourceType::Topic => self.topic,
@@ -706,7 +708,7 @@ impl Cast {
                 !text[at + expected.len()..].starts_with(|c: char| c.is_ascii_digit())
             })
         };
-        let codes = REFUSALS.iter().filter(|code| has(code)).copied();
+        let codes = REJECTIONS.iter().filter(|code| has(code)).copied();
         (codes.collect(), text.contains(sample.shown), text)
     }
 
@@ -738,11 +740,14 @@ impl Cast {
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new());
         let (codes, is_shown, text) = self.call(sample);
-        let is_refused = match needs.iter().all(|need| need.refusal == RefusedBy::LeftOut) {
+        let is_rejected = match needs
+            .iter()
+            .all(|need| need.rejection == RejectedBy::LeftOut)
+        {
             true => codes.is_empty() && !is_shown,
             false => !codes.is_empty(),
         };
-        if !is_refused {
+        if !is_rejected {
             self.faults
                 .push(format!("{api:?} without any right: {text}"));
         }
@@ -756,14 +761,14 @@ impl Cast {
             }
             self.allow(rules);
             let (codes, is_shown, text) = self.call(sample);
-            match missing.refusal {
-                RefusedBy::Each(code) | RefusedBy::Whole(code) | RefusedBy::Part(code) => {
+            match missing.rejection {
+                RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code) => {
                     if !codes.contains(&code) {
                         let fault = format!("{api:?} without {missing:?}: {text}");
                         self.faults.push(fault);
                     }
                 }
-                RefusedBy::LeftOut => {
+                RejectedBy::LeftOut => {
                     if !codes.is_empty() || is_shown {
                         self.faults
                             .push(format!("{api:?} without {missing:?}: {text}"));
@@ -771,8 +776,8 @@ impl Cast {
                 }
             }
         }
-        let most = needs.iter().map(|need| need.any_of.len()).max();
-        for alternative in 0..most.unwrap_or(0) {
+        let max = needs.iter().map(|need| need.any_of.len()).max();
+        for alternative in 0..max.unwrap_or(0) {
             self.prepare();
             let right = |need: &Need| need.any_of[alternative.min(need.any_of.len() - 1)];
             self.allow(needs.iter().map(|need| sample.rule(right(need))).collect());
@@ -787,7 +792,7 @@ impl Cast {
 
 /// Returns the required permissions of an API that no sample covers.
 fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
-    let Requirement::Needs(needs) = needs_of(api) else {
+    let Requirement::Needs(needs) = required_permissions(api) else {
         return Vec::new();
     };
     let has_sample = |when: &When| match when {
@@ -801,9 +806,9 @@ fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
 #[test]
 fn each_api_requires_exactly_the_permissions_in_the_table() {
     let rig = Rig::start_with(enable_tokens);
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.call(3, creation(None, &[]));
     let alice = connect_as(&rig, "alice");
     let mut cast = Cast {
@@ -836,9 +841,9 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
 #[test]
 fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
     let rig = Rig::start();
-    assert_eq!(give_password(&mut connect(&rig), "admin"), ErrorCode::None);
+    assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    assert_eq!(give_password(&mut admin, "alice"), ErrorCode::None);
+    assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.topic("t");
     let all = MetadataRequest {
         topics: None,

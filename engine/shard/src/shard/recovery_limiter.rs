@@ -20,28 +20,28 @@ use crate::tasks;
 const BYTES_PER_OPENING: usize = 4 << 20;
 
 /// Bounds on concurrent openings. They mostly wait for the disk and share its flushes.
-const LEAST_TURNS: usize = 4;
-const MOST_TURNS: usize = 32;
+const MIN_TURNS: usize = 4;
+const MAX_TURNS: usize = 32;
 
 /// Limits how many logs a shard recovers at a time.
-pub(super) struct Openings {
+pub(super) struct RecoveryLimiter {
     /// The permits of each directory, so that a hung disk does not take those of the others.
     turns: Vec<MemoryBudget>,
-    most_workers: usize,
+    max_workers: usize,
     queue: RefCell<VecDeque<LogId>>,
     workers: Cell<usize>,
 }
 
-impl Openings {
+impl RecoveryLimiter {
     /// Creates the limit for a shard with this `shard.memory.bytes`.
     pub(super) fn new(shard_memory: usize, directories: usize) -> Self {
-        let turns = (shard_memory / BYTES_PER_OPENING).clamp(LEAST_TURNS, MOST_TURNS);
+        let turns = (shard_memory / BYTES_PER_OPENING).clamp(MIN_TURNS, MAX_TURNS);
         let each = (turns / directories).max(2);
         Self {
             turns: (0..directories)
                 .map(|_| MemoryBudget::new(each, usize::MAX))
                 .collect(),
-            most_workers: turns / 2,
+            max_workers: turns / 2,
             queue: RefCell::default(),
             workers: Cell::new(0),
         }
@@ -63,7 +63,7 @@ impl Shard {
     pub(super) fn open_in_turn(self: &Rc<Self>, log: LogId) {
         let openings = &self.openings;
         openings.queue.borrow_mut().push_back(log);
-        if openings.workers.get() >= openings.most_workers {
+        if openings.workers.get() >= openings.max_workers {
             return;
         }
         openings.workers.set(openings.workers.get() + 1);

@@ -87,9 +87,9 @@ pub fn age(seconds: f64) -> String {
 }
 
 /// Makes untrusted text safe for one line of a terminal. Control, invisible and bidirectional
-/// characters are escaped, and text beyond `most` characters is truncated.
+/// characters are escaped, and text beyond `max` characters is truncated.
 #[must_use]
-pub fn visible(text: &str, most: usize) -> String {
+pub fn visible(text: &str, max: usize) -> String {
     let mut out = String::new();
     for (at, character) in text.chars().enumerate() {
         let is_invisible = matches!(
@@ -97,7 +97,7 @@ pub fn visible(text: &str, most: usize) -> String {
             '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
         );
         match character {
-            _ if at == most => {
+            _ if at == max => {
                 out.push('\u{2026}');
                 break;
             }

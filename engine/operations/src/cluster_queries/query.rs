@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_latency::{Counts, ProblemEntry, ProblemsDocument};
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use serde::{Deserialize, Serialize};
 
 use crate::observe::{SetAside, TopicFilter};
@@ -197,8 +197,8 @@ pub(crate) struct Part {
 }
 
 /// Converts an error from wire format.
-pub(super) fn refusal(code: i16, message: String) -> Refusal {
-    Refusal::new(ErrorCode::from_i16(code), message)
+pub(super) fn rejection(code: i16, message: String) -> Rejection {
+    Rejection::new(ErrorCode::from_i16(code), message)
 }
 
 /// Converts timestamps from wire format.

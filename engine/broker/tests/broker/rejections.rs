@@ -45,23 +45,23 @@ async fn unknown_topics_and_partitions_are_reported() {
         partition: PartitionId(1),
         ..log
     };
-    let refused = [
+    let rejected = [
         (UNKNOWN, ErrorCode::UnknownTopicId),
         (beyond, ErrorCode::UnknownTopicOrPartition),
     ];
-    for (log, code) in refused {
+    for (log, code) in rejected {
         let open = ProduceOpen {
             log,
             acks: Acks::All,
         };
         let mut stream = raw.open(StreamKind::Produce, &open).await;
-        assert_eq!(stream.refusal().await, code);
+        assert_eq!(stream.rejection().await, code);
         let open = ConsumeOpen {
             log,
             from: OffsetSpec::Earliest,
         };
         let mut stream = raw.open(StreamKind::Consume, &open).await;
-        assert_eq!(stream.refusal().await, code);
+        assert_eq!(stream.rejection().await, code);
     }
     assert_serves(&rig, &raw, log).await;
 }
@@ -75,11 +75,11 @@ async fn clients_cannot_address_companion_logs() {
         let mut stream = raw
             .open(StreamKind::Produce, &ProduceOpen { log, acks })
             .await;
-        assert_eq!(stream.refusal().await, unknown);
+        assert_eq!(stream.rejection().await, unknown);
         let mut stream = raw
             .open(StreamKind::Consume, &ConsumeOpen { log, from })
             .await;
-        assert_eq!(stream.refusal().await, unknown);
+        assert_eq!(stream.rejection().await, unknown);
         for request in [
             Request::DeleteRecords { log, before: None },
             Request::ListOffset { log, at: from },
@@ -102,7 +102,7 @@ async fn an_offset_out_of_range_is_rejected() {
         from: OffsetSpec::At(Offset(1)),
     };
     let mut stream = raw.open(StreamKind::Consume, &open).await;
-    assert_eq!(stream.refusal().await, ErrorCode::OffsetOutOfRange);
+    assert_eq!(stream.rejection().await, ErrorCode::OffsetOutOfRange);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,7 +125,7 @@ async fn invalid_stream_headers_are_rejected() {
     // The last byte of the archive holds the acks. Set it to an invalid value.
     let tail = flipped.len() - 8..;
     flipped[tail].fill(0xFF);
-    let refused = [
+    let rejected = [
         (
             b"GET / HTTP/1.1\r\n\r\n".to_vec(),
             ErrorCode::InvalidRequest,
@@ -136,15 +136,15 @@ async fn invalid_stream_headers_are_rejected() {
         (with(12, 1), ErrorCode::InvalidRequest),
         (flipped, ErrorCode::InvalidRequest),
     ];
-    for (bytes, code) in refused {
+    for (bytes, code) in rejected {
         let mut stream = raw.open_with(&bytes).await;
-        assert_eq!(stream.refusal().await, code, "{bytes:02x?}");
+        assert_eq!(stream.rejection().await, code, "{bytes:02x?}");
     }
     for cut in [0, 1, 15, good.len() - 1] {
         let mut stream = raw.open_with(&good[..cut]).await;
         stream.send.finish().unwrap();
         assert_eq!(
-            stream.refusal().await,
+            stream.rejection().await,
             ErrorCode::InvalidRequest,
             "cut at {cut}"
         );
@@ -255,7 +255,7 @@ async fn settings_and_names_are_checked_before_a_topic_exists() {
     let rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("t", None, &[]).await.unwrap();
-    let refused = [
+    let rejected = [
         ("t", Some(1), &[][..], ErrorCode::TopicAlreadyExists),
         ("a b", Some(1), &[][..], ErrorCode::InvalidTopicException),
         ("n", Some(0), &[][..], ErrorCode::InvalidPartitions),
@@ -272,7 +272,7 @@ async fn settings_and_names_are_checked_before_a_topic_exists() {
             ErrorCode::InvalidConfig,
         ),
     ];
-    for (name, partitions, configs, code) in refused {
+    for (name, partitions, configs, code) in rejected {
         let error = client
             .create_topic(name, partitions, configs)
             .await

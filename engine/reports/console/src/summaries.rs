@@ -1,6 +1,6 @@
 //! User-facing summaries of problems, consumer lag and batch latency.
 
-use millrace_latency::words::{grouped, micros, visible};
+use millrace_latency::display::{grouped, micros, visible};
 use millrace_latency::{Document, Stage, StageCounts};
 
 use crate::verdict::Verdict;

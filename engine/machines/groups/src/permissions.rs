@@ -32,17 +32,17 @@ impl fmt::Debug for dyn TopicAcls {
 
 /// The sender of a heartbeat and the ACLs that apply to it.
 #[derive(Clone, Debug)]
-pub struct TopicRights {
+pub struct TopicPermissions {
     /// The sender.
     pub identity: Identity,
     /// The current ACLs.
     pub acls: Arc<dyn TopicAcls>,
 }
 
-impl PartialEq for TopicRights {
+impl PartialEq for TopicPermissions {
     fn eq(&self, other: &Self) -> bool {
         self.identity == other.identity && self.acls.is_same(&*other.acls)
     }
 }
 
-impl Eq for TopicRights {}
+impl Eq for TopicPermissions {}

@@ -7,38 +7,38 @@ use std::cell::RefCell;
 use std::sync::OnceLock;
 
 use millrace_model::{ErrorCode, TopicId};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::Principal;
-use millrace_security::rules::{Remembered, Resource, Rules, Subject, operations_of};
+use millrace_security::rules::{PermissionCache, Resource, Rules, Subject, operations_of};
 use millrace_shard::audit::Denied;
 
 use super::{Caller, CallerIdentity};
 
 /// The ACLs that apply to a caller.
 #[derive(Clone, Copy)]
-pub struct Rights<'a> {
+pub struct Permissions<'a> {
     pub rules: &'a Rules,
     /// The connection's cache of topic permissions, if it has one.
-    pub remembered: Option<&'a RefCell<Remembered>>,
+    pub permission_cache: Option<&'a RefCell<PermissionCache>>,
 }
 
-impl<'a> Rights<'a> {
-    /// Creates rights without a cache.
+impl<'a> Permissions<'a> {
+    /// Creates permissions without a cache.
     pub fn of(rules: &'a Rules) -> Self {
         Self {
             rules,
-            remembered: None,
+            permission_cache: None,
         }
     }
 }
 
 impl Caller<'_> {
     /// Authorizes an operation on a resource. A denial is audited.
-    pub fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Refusal> {
+    pub fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Rejection> {
         match self.can(operation, with) {
             true => Ok(()),
-            false => Err(self.refused(operation, with)),
+            false => Err(self.rejected(operation, with)),
         }
     }
 
@@ -47,7 +47,7 @@ impl Caller<'_> {
         &self,
         operation: Operation,
         with: Resource<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         match self.can(operation, Resource::CLUSTER) {
             true => Ok(()),
             false => self.may(operation, with),
@@ -60,11 +60,15 @@ impl Caller<'_> {
         operation: Operation,
         id: TopicId,
         name: &str,
-    ) -> Result<(), Refusal> {
-        let Some(Rights { rules, remembered }) = self.rights else {
+    ) -> Result<(), Rejection> {
+        let Some(Permissions {
+            rules,
+            permission_cache,
+        }) = self.permissions
+        else {
             return Ok(());
         };
-        let is_allowed = match remembered {
+        let is_allowed = match permission_cache {
             Some(known) => {
                 let mut known = known.borrow_mut();
                 known.allows(rules, self.subject(), operation, id, name)
@@ -73,26 +77,31 @@ impl Caller<'_> {
         };
         match is_allowed {
             true => Ok(()),
-            false => Err(self.refused(operation, Resource::topic(name))),
+            false => Err(self.rejected(operation, Resource::topic(name))),
         }
     }
 
     /// Like `may`, but returns a `bool`. For one of several explicitly named resources.
-    pub fn has_right(&self, operation: Operation, with: Resource<'_>) -> bool {
+    pub fn has_permission(&self, operation: Operation, with: Resource<'_>) -> bool {
         self.may(operation, with).is_ok()
     }
 
     /// Returns whether the ACLs allow the operation, without auditing a denial. Used to filter
     /// listings silently.
     pub fn can(&self, operation: Operation, with: Resource<'_>) -> bool {
-        let rights = self.rights.as_ref();
-        rights.is_none_or(|rights| rights.rules.allows(self.subject(), operation, with))
+        let permissions = self.permissions.as_ref();
+        permissions
+            .is_none_or(|permissions| permissions.rules.allows(self.subject(), operation, with))
     }
 
     /// Returns whether the ACLs allow the operation on any resource of this type.
     pub(crate) fn can_with_any(&self, operation: Operation, kind: ResourceType) -> bool {
-        let rights = self.rights.as_ref();
-        rights.is_none_or(|rights| rights.rules.allows_any(self.subject(), operation, kind))
+        let permissions = self.permissions.as_ref();
+        permissions.is_none_or(|permissions| {
+            permissions
+                .rules
+                .allows_any(self.subject(), operation, kind)
+        })
     }
 
     /// Returns whether the caller may use some group, and must therefore find coordinators.
@@ -105,37 +114,39 @@ impl Caller<'_> {
     /// Returns the allowed operations on a resource, one bit per operation code. Returns 0 if the
     /// caller may not describe it.
     pub fn operations(&self, with: Resource<'_>) -> i32 {
-        match &self.rights {
+        match &self.permissions {
             None => {
                 let all = operations_of(with.kind).iter();
                 all.fold(0, |bits, operation| bits | 1 << operation.number())
             }
             Some(_) if !self.can(Operation::Describe, with) => 0,
-            Some(rights) => rights.rules.authorized_operations(self.subject(), with),
+            Some(permissions) => permissions
+                .rules
+                .authorized_operations(self.subject(), with),
         }
     }
 
-    fn refused(&self, operation: Operation, with: Resource<'_>) -> Refusal {
-        let refusal = self.refusal(operation, with);
+    fn rejected(&self, operation: Operation, with: Resource<'_>) -> Rejection {
+        let rejection = self.rejection(operation, with);
         let denied = Denied {
             operation: operation.name(),
             resource: with.kind.name(),
             name: with.name,
         };
         let rule = || {
-            let explained = self.rights.map(|rights| {
-                let explanation = rights.rules.explain(self.subject(), operation, with);
+            let explained = self.permissions.map(|permissions| {
+                let explanation = permissions.rules.explain(self.subject(), operation, with);
                 explanation.reason.to_string()
             });
             explained.unwrap_or_default()
         };
         self.audit
-            .refused(self, self.origin(), denied, &refusal.message, rule);
-        refusal
+            .rejected(self, self.origin(), denied, &rejection.message, rule);
+        rejection
     }
 
     /// Builds the authorization error for the caller.
-    pub fn refusal(&self, operation: Operation, with: Resource<'_>) -> Refusal {
+    pub fn rejection(&self, operation: Operation, with: Resource<'_>) -> Rejection {
         let code = match with.kind {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
@@ -147,7 +158,7 @@ impl Caller<'_> {
         };
         let (user, kind, name) = (self.principal(), with.kind, with.name);
         let message = format!("{user} is not authorized to {operation} the {kind} `{name}`");
-        Refusal::new(code, message)
+        Rejection::new(code, message)
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -186,7 +197,7 @@ mod tests {
             address: "10.0.0.1".parse().expect("an address"),
             protocol: Protocol::Kafka,
             listener: "KAFKA",
-            rights: None,
+            permissions: None,
             audit: &audit,
         };
         let topic = Resource::topic("t");
@@ -195,17 +206,17 @@ mod tests {
         assert_eq!(open.operations(Resource::CLUSTER), 8_096);
         let rules = Rules::new(&Cluster::default(), Policy::default());
         let closed = Caller {
-            rights: Some(Rights::of(&rules)),
+            permissions: Some(Permissions::of(&rules)),
             ..open
         };
         assert_eq!(closed.operations(topic), 0);
         let code = |with| closed.may(Operation::Read, with).map_err(|it| it.code);
-        let refused = [
+        let rejected = [
             (topic, ErrorCode::TopicAuthorizationFailed),
             (Resource::group("g"), ErrorCode::GroupAuthorizationFailed),
             (Resource::CLUSTER, ErrorCode::ClusterAuthorizationFailed),
         ];
-        for (with, expected) in refused {
+        for (with, expected) in rejected {
             assert_eq!(code(with), Err(expected));
         }
     }

@@ -20,7 +20,7 @@ struct Slot<R> {
 
 impl<R> ResponseSender<R> {
     /// Delivers the response.
-    pub(super) fn give(self, response: R) {
+    pub(super) fn deliver(self, response: R) {
         self.0.response.set(Some(response));
         if let Some(waker) = self.0.waker.take() {
             waker.wake();
@@ -29,22 +29,22 @@ impl<R> ResponseSender<R> {
 }
 
 /// Resolves to the response. Dropping it earlier withdraws the request.
-pub(super) struct Awaited<M: Machine> {
+pub(super) struct ResponseFuture<M: Machine> {
     slot: Rc<Slot<M::Response>>,
     ticket: Ticket,
     coordinator: Weak<Coordinator<M>>,
 }
 
 /// Creates both halves.
-pub(super) fn answer<M: Machine>(
+pub(super) fn channel<M: Machine>(
     ticket: Ticket,
     coordinator: &Rc<Coordinator<M>>,
-) -> (ResponseSender<M::Response>, Awaited<M>) {
+) -> (ResponseSender<M::Response>, ResponseFuture<M>) {
     let slot = Rc::new(Slot {
         response: Cell::new(None),
         waker: Cell::new(None),
     });
-    let awaited = Awaited {
+    let awaited = ResponseFuture {
         slot: Rc::clone(&slot),
         ticket,
         coordinator: Rc::downgrade(coordinator),
@@ -52,14 +52,14 @@ pub(super) fn answer<M: Machine>(
     (ResponseSender(slot), awaited)
 }
 
-impl<M: Machine> Awaited<M> {
+impl<M: Machine> ResponseFuture<M> {
     /// Returns the ticket that identifies the request to the machine.
     pub(super) fn ticket(&self) -> Ticket {
         self.ticket
     }
 }
 
-impl<M: Machine> Future for Awaited<M> {
+impl<M: Machine> Future for ResponseFuture<M> {
     type Output = M::Response;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<M::Response> {
@@ -73,7 +73,7 @@ impl<M: Machine> Future for Awaited<M> {
     }
 }
 
-impl<M: Machine> Drop for Awaited<M> {
+impl<M: Machine> Drop for ResponseFuture<M> {
     fn drop(&mut self) {
         if let Some(coordinator) = self.coordinator.upgrade() {
             coordinator.withdraw(self.ticket);

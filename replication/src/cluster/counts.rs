@@ -18,7 +18,7 @@ const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
 
 /// Counts and indexes of the cluster that each command keeps up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct ClusterCounts {
     shares: SharedMap<BrokerId, Share>,
     /// Partitions whose preferred leader, the first part of the key, is in sync but does not lead.
     displaced: SharedMap<(BrokerId, LogId), ()>,
@@ -54,7 +54,7 @@ impl Cluster {
     /// Adds a topic whose name and id are new.
     pub(super) fn insert_topic(&mut self, topic: ClusterTopic) {
         let (id, partitions) = (topic.id, topic.partition_count());
-        self.tally.count_topic(Step::Add, &topic);
+        self.counts.count_topic(Step::Add, &topic);
         self.partitions += partitions;
         let image = TopicImage { id, partitions };
         self.names.by_name.insert(topic.name.to_string(), image);
@@ -64,7 +64,7 @@ impl Cluster {
 
     pub(super) fn remove_topic(&mut self, id: TopicId) -> Option<Arc<ClusterTopic>> {
         let topic = self.topics.remove(&id)?;
-        self.tally.count_topic(Step::Remove, &topic);
+        self.counts.count_topic(Step::Remove, &topic);
         self.removals.add_topic(id, self.applied);
         self.partitions -= topic.partition_count();
         self.names.by_name.remove(&*topic.name);
@@ -79,7 +79,7 @@ impl Cluster {
                 topic: id,
                 partition: PartitionId(topic.partition_count()),
             };
-            self.tally.count_partition(Step::Add, log, &partition);
+            self.counts.count_partition(Step::Add, log, &partition);
             self.partitions += 1;
             topic.partitions.push(partition);
         }
@@ -90,8 +90,8 @@ impl Cluster {
     pub(super) fn replace_partition(&mut self, log: LogId, next: Partition) -> Option<()> {
         let topic = Arc::make_mut(self.topics.get_mut(&log.topic)?);
         let partition = topic.partitions.get_mut(log.partition.0 as usize)?;
-        self.tally.count_partition(Step::Remove, log, partition);
-        self.tally.count_partition(Step::Add, log, &next);
+        self.counts.count_partition(Step::Remove, log, partition);
+        self.counts.count_partition(Step::Add, log, &next);
         for &broker in &partition.replicas {
             if !next.replicas.contains(&broker) {
                 self.removals.add((log, broker), self.applied);
@@ -103,36 +103,36 @@ impl Cluster {
 
     pub(super) fn replace_overrides(&mut self, id: TopicId, next: Vec<Override>) -> Option<()> {
         let topic = Arc::make_mut(self.topics.get_mut(&id)?);
-        self.tally.count_overrides(Step::Remove, topic);
+        self.counts.count_overrides(Step::Remove, topic);
         topic.overrides = next;
-        self.tally.count_overrides(Step::Add, topic);
+        self.counts.count_overrides(Step::Add, topic);
         Some(())
     }
 
     pub(super) fn replace_named_configs(&mut self, owner: NamedOwner, next: Vec<Override>) {
-        self.note_named_configs(&owner, &next);
-        self.tally.settings_len += settings_len(&next);
+        self.record_named_configs(&owner, &next);
+        self.counts.settings_len += settings_len(&next);
         let previous = match next.is_empty() {
             true => self.named_configs.remove(&owner),
             false => self.named_configs.insert(owner, next),
         };
-        self.tally.settings_len -= settings_len(&previous.unwrap_or_default());
+        self.counts.settings_len -= settings_len(&previous.unwrap_or_default());
     }
 
     /// Returns the topics that set `follower.replication.throttled.replicas`.
     pub fn throttled_topics(&self) -> impl Iterator<Item = &ClusterTopic> {
-        let ids = self.tally.throttled.keys();
+        let ids = self.counts.throttled.keys();
         ids.filter_map(|id| self.topic(*id))
     }
 
     /// Returns the partitions that are being reassigned, ordered by topic ID.
     pub(super) fn reassigning(&self) -> impl Iterator<Item = (LogId, &Partition)> {
-        let logs = self.tally.reassigning.keys();
+        let logs = self.counts.reassigning.keys();
         logs.filter_map(|log| Some((*log, self.partition(*log)?)))
     }
 }
 
-impl Tally {
+impl ClusterCounts {
     pub(super) fn share(&self, broker: BrokerId) -> Share {
         self.shares.get(&broker).copied().unwrap_or_default()
     }
@@ -190,8 +190,8 @@ impl Tally {
     fn count_partition(&mut self, step: Step, log: LogId, partition: &Partition) {
         let replicas = partition.replicas.iter();
         let target = replicas.filter(|broker| !partition.removing.contains(broker));
-        for (place, &broker) in target.enumerate() {
-            let is_preferred = place == 0;
+        for (index, &broker) in target.enumerate() {
+            let is_preferred = index == 0;
             let is_displaced = is_preferred
                 && partition.leader != Some(broker)
                 && partition.in_sync.contains(&broker)

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Wake, Waker};
 
-use crate::home::{application_bell, signal};
+use crate::home::{application_doorbell, signal};
 use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
@@ -19,7 +19,7 @@ use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 /// At least one of them therefore sees the other's store. Only the first notifier of a nap makes a
 /// system call.
 #[derive(Debug)]
-pub(crate) struct Bell {
+pub(crate) struct Doorbell {
     rung: AtomicBool,
     naps: AtomicBool,
     event: File,
@@ -27,7 +27,7 @@ pub(crate) struct Bell {
     posted: Mutex<Vec<Waker>>,
 }
 
-impl Bell {
+impl Doorbell {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             rung: AtomicBool::new(false),
@@ -37,7 +37,7 @@ impl Bell {
         })
     }
 
-    /// Returns the descriptor that becomes readable when the bell is rung during a nap.
+    /// Returns the descriptor that becomes readable when the doorbell is rung during a nap.
     pub(crate) fn descriptor(&self) -> RawFd {
         self.event.as_raw_fd()
     }
@@ -49,7 +49,7 @@ impl Bell {
         }
     }
 
-    /// Returns whether the caller must [`Bell::signal`] the shard.
+    /// Returns whether the caller must [`Doorbell::signal`] the shard.
     fn mark_rung(&self) -> bool {
         self.rung.store(true, Ordering::SeqCst);
         self.naps.load(Ordering::SeqCst) && self.naps.swap(false, Ordering::SeqCst)
@@ -61,17 +61,17 @@ impl Bell {
         let _ = (&self.event).write(&1u64.to_ne_bytes());
     }
 
-    /// Returns whether the bell was rung, and clears the flag.
+    /// Returns whether the doorbell was rung, and clears the flag.
     pub(crate) fn take_rung(&self) -> bool {
         self.rung.load(Ordering::Relaxed) && self.rung.swap(false, Ordering::SeqCst)
     }
 
-    /// Returns whether the bell was rung.
+    /// Returns whether the doorbell was rung.
     pub(crate) fn is_rung(&self) -> bool {
         self.rung.load(Ordering::Relaxed)
     }
 
-    /// Calls `nap` unless the bell was rung.
+    /// Calls `nap` unless the doorbell was rung.
     pub(crate) fn sleep_unless_rung(&self, nap: impl FnOnce()) {
         if self.begin_nap() {
             nap();
@@ -99,13 +99,13 @@ impl Bell {
         self.posted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drains [`Bell::descriptor`] so that it is no longer readable.
+    /// Drains [`Doorbell::descriptor`] so that it is no longer readable.
     pub(crate) fn silence(&self) {
         let _ = (&self.event).read(&mut [0; 8]);
     }
 }
 
-impl Drop for Bell {
+impl Drop for Doorbell {
     fn drop(&mut self) {
         // The executor of these wakers has ended.
         self.posted().drain(..).for_each(std::mem::forget);
@@ -131,12 +131,12 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     let mut loud: Option<(Waker, Waker)> = None;
     poll_fn(|cx| {
         if !matches!(&loud, Some((of, _)) if of.will_wake(cx.waker())) {
-            let Some(bell) = application_bell() else {
+            let Some(doorbell) = application_doorbell() else {
                 return future.as_mut().poll(cx);
             };
             let of = cx.waker().clone();
             let waker = Arc::new(RingingWaker {
-                bell,
+                doorbell,
                 home: this_thread(),
                 of: of.clone(),
             });
@@ -148,17 +148,17 @@ pub async fn across<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// Makes the shard of `bell` call `waker` on its own thread.
-pub(crate) fn post(bell: Arc<Bell>, waker: Waker) {
-    bell.posted().push(waker);
-    if bell.mark_rung() {
-        signal(bell);
+/// Makes the shard of `doorbell` call `waker` on its own thread.
+pub(crate) fn post(doorbell: Arc<Doorbell>, waker: Waker) {
+    doorbell.posted().push(waker);
+    if doorbell.mark_rung() {
+        signal(doorbell);
     }
 }
 
-/// A waker that, when called from another thread, also posts itself to its executor's bell.
+/// A waker that, when called from another thread, also posts itself to its executor's doorbell.
 struct RingingWaker {
-    bell: Weak<Bell>,
+    doorbell: Weak<Doorbell>,
     home: usize,
     of: Waker,
 }
@@ -168,9 +168,9 @@ impl Wake for RingingWaker {
         // An application's executor may have no driver.
         self.of.wake_by_ref();
         if this_thread() != self.home
-            && let Some(bell) = self.bell.upgrade()
+            && let Some(doorbell) = self.doorbell.upgrade()
         {
-            post(bell, Waker::from(self));
+            post(doorbell, Waker::from(self));
         }
     }
 }

@@ -19,12 +19,12 @@ struct InFlight {
     write: WriteId,
     /// The groups that the write changes: exactly one, unless it ends a transaction.
     groups: Vec<String>,
-    answers: Vec<(Ticket, Response)>,
+    responses: Vec<(Ticket, Response)>,
 }
 
 /// The open requests, and the in-flight writes that their responses wait for.
 #[derive(Default)]
-pub(crate) struct GroupAnswers {
+pub(crate) struct GroupResponses {
     /// Tickets without a response yet, mapped to their group.
     open: BTreeMap<Ticket, String>,
     next_write: u64,
@@ -33,7 +33,7 @@ pub(crate) struct GroupAnswers {
     newest: BTreeMap<String, WriteId>,
 }
 
-impl GroupAnswers {
+impl GroupResponses {
     /// Registers a new request.
     ///
     /// # Panics
@@ -81,11 +81,11 @@ impl GroupAnswers {
         effects: &mut Vec<Effect>,
     ) {
         let write = self.append_one(groups, marker, effects);
-        self.answer_after(write, ticket, Response::Done);
+        self.respond_after(write, ticket, Response::Done);
     }
 
     /// Responds once the group's writes are durable.
-    pub(crate) fn answer(
+    pub(crate) fn respond_when_durable(
         &mut self,
         group: &str,
         ticket: Ticket,
@@ -94,21 +94,21 @@ impl GroupAnswers {
     ) {
         match self.newest.get(group).copied() {
             Some(write) if !is_planted(Planted::AnswerBeforeWritten) => {
-                self.answer_after(write, ticket, response)
+                self.respond_after(write, ticket, response)
             }
             _ => self.respond(ticket, response, effects),
         }
     }
 
     /// Responds once all writes are durable.
-    pub(crate) fn answer_after_all(
+    pub(crate) fn respond_after_all(
         &mut self,
         ticket: Ticket,
         response: Response,
         effects: &mut Vec<Effect>,
     ) {
         match self.in_flight.back().map(|last| last.write) {
-            Some(write) => self.answer_after(write, ticket, response),
+            Some(write) => self.respond_after(write, ticket, response),
             None => self.respond(ticket, response, effects),
         }
     }
@@ -128,7 +128,7 @@ impl GroupAnswers {
                     self.newest.remove(&group);
                 }
             }
-            for (ticket, response) in done.answers {
+            for (ticket, response) in done.responses {
                 self.respond(ticket, response, effects);
             }
         }
@@ -160,16 +160,16 @@ impl GroupAnswers {
         self.in_flight.push_back(InFlight {
             write,
             groups,
-            answers: Vec::new(),
+            responses: Vec::new(),
         });
         effects.push(Effect::Append { write, batch });
         write
     }
 
-    fn answer_after(&mut self, write: WriteId, ticket: Ticket, response: Response) {
+    fn respond_after(&mut self, write: WriteId, ticket: Ticket, response: Response) {
         let first = self.in_flight.front().map_or(write, |first| first.write);
         let at = usize::try_from(write.0 - first.0).expect("writes in flight fit in memory");
-        self.in_flight[at].answers.push((ticket, response));
+        self.in_flight[at].responses.push((ticket, response));
     }
 
     /// Emits the response, unless the ticket was withdrawn.

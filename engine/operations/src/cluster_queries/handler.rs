@@ -6,16 +6,16 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_model::{LogId, Offset};
-use millrace_replication::Refusal;
+use millrace_replication::Rejection;
 use millrace_security::Principal;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::pace::beside;
+use millrace_shard::shard::pace::offload;
 use millrace_shard::shard::services::ServiceFuture;
 use millrace_wire::InterBrokerApi;
 use serde::Serialize;
 
 use super::dead_letters::{as_broker, load_progress};
-use super::question::{
+use super::query::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
@@ -25,7 +25,7 @@ use crate::inter_broker::{Text, TypedRequest, json};
 use crate::observe;
 use crate::operations::readers::Isolation;
 use crate::operations::{
-    Caller, CallerIdentity, Protocol, Rights, broker_settings, browse, delays, disk, figures,
+    Caller, CallerIdentity, Permissions, Protocol, broker_settings, browse, delays, disk, figures,
     open_transactions, produce, progress, records, stored_records, timeline,
 };
 
@@ -54,14 +54,14 @@ impl TypedRequest for QueryEnvelope {
         }
     }
 
-    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Refusal>> {
-        Box::pin(async move { Ok(Text(answer(shard, self).await)) })
+    fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Rejection>> {
+        Box::pin(async move { Ok(Text(handle_request(shard, self).await)) })
     }
 }
 
 /// Performs a query with the permissions of its user. An error is part of the result, so that the
 /// sender does not mistake it for an outage of this broker.
-async fn answer(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
+async fn handle_request(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
     let user = envelope
         .user
         .and_then(|user| user.parse::<Principal>().ok());
@@ -74,12 +74,12 @@ async fn answer(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
         address: envelope.address,
         protocol: Protocol::Http,
         listener: LISTENER,
-        rights: rules.as_deref().map(Rights::of),
+        permissions: rules.as_deref().map(Permissions::of),
         audit: shard.audit(),
     };
     match respond(shard, &caller, envelope.question).await {
         Ok(text) => text,
-        Err(Refusal { code, message }) => json(&QueryResult::<()>::Refused {
+        Err(Rejection { code, message }) => json(&QueryResult::<()>::Refused {
             code: code as i16,
             message,
         }),
@@ -89,13 +89,13 @@ async fn answer(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
 async fn respond(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
-    question: ClusterQuery,
-) -> Result<String, Refusal> {
-    match question {
+    query: ClusterQuery,
+) -> Result<String, Rejection> {
+    match query {
         ClusterQuery::Broker => to_json(about(shard).await?),
         ClusterQuery::Topics => {
             let topics = topics(shard).await?;
-            beside(topics.len(), move || to_json(topics)).await
+            offload(topics.len(), move || to_json(topics)).await
         }
         ClusterQuery::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
@@ -106,22 +106,22 @@ async fn respond(
         ClusterQuery::Groups => {
             let all = progress::all(shard, caller).await?;
             let places: usize = all.iter().map(|it| it.places.len()).sum();
-            beside(all.len() + places, move || to_json(with_few_places(all))).await
+            offload(all.len() + places, move || to_json(with_few_places(all))).await
         }
         ClusterQuery::LagHistory => to_json(super::lag::samples(shard, caller).await?),
         ClusterQuery::Group(group) => {
             let group = progress::one(shard, caller, &group).await?;
-            beside(group.places.len() + group.size, move || to_json(group)).await
+            offload(group.places.len() + group.size, move || to_json(group)).await
         }
         ClusterQuery::Ends(mut places) => {
             progress::find_ends(shard, places.iter_mut()).await;
-            beside(places.len(), move || to_json(places)).await
+            offload(places.len(), move || to_json(places)).await
         }
         ClusterQuery::PartitionEnds(partition) => {
             to_json(browse::ends(shard, caller, partition.into()).await?)
         }
-        ClusterQuery::Read(partition, wanted) => {
-            to_json(browse::read(shard, caller, partition.into(), wanted).await?)
+        ClusterQuery::Read(partition, requested) => {
+            to_json(browse::read(shard, caller, partition.into(), requested).await?)
         }
         ClusterQuery::Value {
             partition,
@@ -137,14 +137,14 @@ async fn respond(
                 bytes: BASE64_STANDARD.encode(&value[part]),
             })
         }
-        ClusterQuery::Find(questions) => {
-            let questions = questions.into_iter();
-            let questions = questions.map(|(log, position)| Ok((log.into(), (position, None))));
-            let questions = questions.collect();
-            let found = records::find_offsets(shard, caller, Isolation::Committed, questions);
+        ClusterQuery::Find(queries) => {
+            let queries = queries.into_iter();
+            let queries = queries.map(|(log, position)| Ok((log.into(), (position, None))));
+            let queries = queries.collect();
+            let found = records::find_offsets(shard, caller, Isolation::Committed, queries);
             let found = found.await.into_iter().map(|found| match found {
                 Ok(found) => Ok(found.map(|found| found.offset.0)),
-                Err(Refusal { code, message }) => Err((code as i16, message)),
+                Err(Rejection { code, message }) => Err((code as i16, message)),
             });
             to_json(found.collect::<Vec<OffsetResult>>())
         }
@@ -162,7 +162,7 @@ async fn respond(
         }
         ClusterQuery::Delays(topic) => {
             let all = delays::list(shard, &as_broker(shard), topic.as_deref()).await?;
-            beside(all.len(), move || to_json(all)).await
+            offload(all.len(), move || to_json(all)).await
         }
         ClusterQuery::StoredRecords(partition, from) => {
             let page = stored_records::read(shard, partition.into(), from).await?;
@@ -188,12 +188,12 @@ async fn respond(
     }
 }
 
-fn to_json(answer: impl Serialize) -> Result<String, Refusal> {
-    Ok(json(&QueryResult::Answer(answer)))
+fn to_json(response: impl Serialize) -> Result<String, Rejection> {
+    Ok(json(&QueryResult::Answer(response)))
 }
 
 /// Returns this broker's status.
-pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
+pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Rejection> {
     let traffic = observe::traffic(shard).await?;
     let listeners = shard.config().kafka_listeners();
     let protocols = listeners.iter();
@@ -216,7 +216,7 @@ pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Refusal> {
     })
 }
 
-async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Refusal> {
+async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Rejection> {
     let sums = figures::by_topic(shard).await?.into_iter();
     let mut sums: Vec<AboutTopic> = sums.map(|(topic, sum)| AboutTopic(topic, sum)).collect();
     if sums.len() > MAX_TOPICS {
@@ -229,10 +229,10 @@ async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Refusal> {
 }
 
 fn with_few_places(mut all: Vec<progress::GroupSummary>) -> Vec<progress::GroupSummary> {
-    let mut places = 0;
+    let mut partitions = 0;
     for reading in &mut all {
-        places += reading.places.len();
-        if places > MAX_PLACES {
+        partitions += reading.places.len();
+        if partitions > MAX_PLACES {
             reading.places.clear();
         }
     }

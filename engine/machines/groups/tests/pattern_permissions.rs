@@ -4,10 +4,10 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_groups::consumer::{ConsumerGroup, Moment};
+use millrace_groups::consumer::{ConsumerGroup, RequestContext};
 use millrace_groups::{
     Client, ConsumerHeartbeat, GroupSettings, Identity, OwnedPartitions, Response, TopicAcls,
-    TopicImage, TopicRights, TopicsImage,
+    TopicImage, TopicPermissions, TopicsImage,
 };
 use millrace_model::{Timestamp, TopicId};
 
@@ -31,7 +31,7 @@ impl TopicAcls for Acls {
 }
 
 /// A group whose members subscribe to `.*` and are named after their principals.
-struct Scene {
+struct Fixture {
     group: ConsumerGroup,
     topics: TopicsImage,
     settings: GroupSettings,
@@ -40,29 +40,31 @@ struct Scene {
     members: BTreeMap<String, (i32, Vec<OwnedPartitions>)>,
 }
 
-fn moment<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> Moment<'a> {
-    Moment {
+fn moment<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> RequestContext<'a> {
+    RequestContext {
         now: Timestamp(0),
         topics,
         settings,
     }
 }
 
-impl Scene {
+impl Fixture {
     fn new(topics: &str, members: &[(&str, &str)]) -> Self {
-        let mut scene = Self {
+        let mut fixture = Self {
             group: ConsumerGroup::new("g"),
             topics: TopicsImage::default(),
             settings: GroupSettings::default(),
             acls: Acls::default(),
             members: BTreeMap::new(),
         };
-        topics.bytes().for_each(|name| scene.create(name));
+        topics.bytes().for_each(|name| fixture.create(name));
         for (member, allowed) in members {
-            scene.allow(member, allowed);
-            scene.members.insert((*member).to_owned(), (0, Vec::new()));
+            fixture.allow(member, allowed);
+            fixture
+                .members
+                .insert((*member).to_owned(), (0, Vec::new()));
         }
-        scene
+        fixture
     }
 
     fn allow(&mut self, member: &str, topics: &str) {
@@ -83,9 +85,9 @@ impl Scene {
         let records = self.group.records();
         self.group = ConsumerGroup::new("g");
         records.iter().for_each(|record| self.group.replay(record));
-        let moment = moment(&self.topics, &self.settings);
-        self.group.started(&moment);
-        self.group.topics_changed(&moment);
+        let context = moment(&self.topics, &self.settings);
+        self.group.started(&context);
+        self.group.topics_changed(&context);
     }
 
     /// Sends a heartbeat, and checks that the member is assigned no denied topic. A member without
@@ -104,7 +106,7 @@ impl Scene {
             subscribed_regex: Some(".*".to_owned()),
             assignor: None,
             owned: Some(owned.clone()),
-            rights: allowed.map(|_| TopicRights {
+            permissions: allowed.map(|_| TopicPermissions {
                 identity: Identity {
                     principal: member.to_owned(),
                     address: [10, 0, 0, 1].into(),
@@ -112,10 +114,10 @@ impl Scene {
                 acls: Arc::new(self.acls.clone()),
             }),
         };
-        let moment = moment(&self.topics, &self.settings);
+        let context = moment(&self.topics, &self.settings);
         let outcome = self
             .group
-            .heartbeat(&moment, &Client::default(), &request, "");
+            .heartbeat(&context, &Client::default(), &request, "");
         let Response::ConsumerHeartbeat {
             member_epoch,
             assignment,
@@ -148,42 +150,42 @@ fn letter(partitions: &OwnedPartitions) -> char {
 
 #[test]
 fn members_with_one_expression_get_their_own_topics() {
-    let mut scene = Scene::new("abc", &[("alice", "ad"), ("bob", "b")]);
-    assert_eq!(scene.settle(), ["a", "b"]);
-    assert!(scene.group.is_subscribed_to("a") && !scene.group.is_subscribed_to("c"));
-    scene.create(b'd');
-    scene.create(b'e');
-    assert_eq!(scene.settle(), ["ad", "b"]);
+    let mut fixture = Fixture::new("abc", &[("alice", "ad"), ("bob", "b")]);
+    assert_eq!(fixture.settle(), ["a", "b"]);
+    assert!(fixture.group.is_subscribed_to("a") && !fixture.group.is_subscribed_to("c"));
+    fixture.create(b'd');
+    fixture.create(b'e');
+    assert_eq!(fixture.settle(), ["ad", "b"]);
 }
 
 #[test]
 fn a_change_of_acls_rebalances_once_and_only_if_it_matters() {
-    let mut scene = Scene::new("ab", &[("alice", "a"), ("bob", "a")]);
-    scene.settle();
-    let epoch = scene.group.epoch();
-    scene.allow("carol", "ab");
-    assert_eq!(scene.settle(), ["a", "a"]);
-    assert_eq!(scene.group.epoch(), epoch);
-    scene.allow("alice", "b");
-    scene.allow("bob", "b");
-    assert_eq!(scene.settle(), ["b", "b"]);
-    assert_eq!(scene.group.epoch(), epoch + 1);
+    let mut fixture = Fixture::new("ab", &[("alice", "a"), ("bob", "a")]);
+    fixture.settle();
+    let epoch = fixture.group.epoch();
+    fixture.allow("carol", "ab");
+    assert_eq!(fixture.settle(), ["a", "a"]);
+    assert_eq!(fixture.group.epoch(), epoch);
+    fixture.allow("alice", "b");
+    fixture.allow("bob", "b");
+    assert_eq!(fixture.settle(), ["b", "b"]);
+    assert_eq!(fixture.group.epoch(), epoch + 1);
 }
 
 #[test]
 fn a_new_coordinator_rebalances_only_if_the_permissions_have_changed() {
-    let mut scene = Scene::new("abc", &[("alice", "a"), ("bob", "b")]);
-    scene.settle();
-    let epoch = scene.group.epoch();
-    scene.fail_over();
-    assert_eq!(scene.settle(), ["a", "b"]);
-    assert_eq!(scene.group.epoch(), epoch);
-    scene.fail_over();
-    scene.allow("alice", "ac");
-    assert_eq!(scene.settle(), ["ac", "b"]);
-    scene.fail_over();
-    scene.allow("bob", "");
-    assert_eq!(scene.settle(), ["ac", ""]);
+    let mut fixture = Fixture::new("abc", &[("alice", "a"), ("bob", "b")]);
+    fixture.settle();
+    let epoch = fixture.group.epoch();
+    fixture.fail_over();
+    assert_eq!(fixture.settle(), ["a", "b"]);
+    assert_eq!(fixture.group.epoch(), epoch);
+    fixture.fail_over();
+    fixture.allow("alice", "ac");
+    assert_eq!(fixture.settle(), ["ac", "b"]);
+    fixture.fail_over();
+    fixture.allow("bob", "");
+    assert_eq!(fixture.settle(), ["ac", ""]);
 }
 
 #[test]
@@ -191,24 +193,30 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
     const MEMBERS: [&str; 3] = ["alice", "bob", "carol"];
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut scene = Scene::new("ab", &MEMBERS.map(|member| (member, "")));
+        let mut fixture = Fixture::new("ab", &MEMBERS.map(|member| (member, "")));
         for _ in 0..40 {
             let member = MEMBERS[random.usize(..MEMBERS.len())];
             match random.u8(..10) {
-                0 => scene.fail_over(),
-                1 => scene.create(random.u8(b'a'..=b'e')),
-                2 => drop(scene.acls.0.remove(member)),
+                0 => fixture.fail_over(),
+                1 => fixture.create(random.u8(b'a'..=b'e')),
+                2 => drop(fixture.acls.0.remove(member)),
                 3 | 4 => {
                     let allowed: String = ('a'..='e').filter(|_| random.bool()).collect();
-                    scene.allow(member, &allowed);
+                    fixture.allow(member, &allowed);
                 }
-                _ => scene.beat(member),
+                _ => fixture.beat(member),
             }
         }
-        scene.settle();
-        for (name, topic) in scene.topics.by_name.iter() {
-            let may = |member: &&str| scene.acls.0.get(*member).is_none_or(|it| it.contains(name));
-            let owned = scene.members.values().flat_map(|(_, owned)| owned);
+        fixture.settle();
+        for (name, topic) in fixture.topics.by_name.iter() {
+            let may = |member: &&str| {
+                fixture
+                    .acls
+                    .0
+                    .get(*member)
+                    .is_none_or(|it| it.contains(name))
+            };
+            let owned = fixture.members.values().flat_map(|(_, owned)| owned);
             let owned = owned.filter(|it| it.topic == topic.id);
             let assigned: usize = owned.map(|it| it.partitions.len()).sum();
             let expected = 4 * usize::from(MEMBERS.iter().any(may));
@@ -221,13 +229,13 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
 fn a_large_group_does_not_postpone_a_denial() {
     let names = Vec::from_iter((0..40).map(|it| format!("m{it}")));
     let members = Vec::from_iter(names.iter().map(|it| (it.as_str(), "ab")));
-    let mut scene = Scene::new("ab", &members);
-    names.iter().for_each(|it| scene.beat(it));
-    assert!(scene.group.target("m39").is_none(), "joins are collected");
-    assert!(!scene.members["m0"].1.is_empty());
-    scene.allow("m0", "");
-    scene.beat("m0");
-    scene.beat("m0");
-    assert!(scene.members["m0"].1.is_empty());
-    assert!(scene.group.target("m39").is_some());
+    let mut fixture = Fixture::new("ab", &members);
+    names.iter().for_each(|it| fixture.beat(it));
+    assert!(fixture.group.target("m39").is_none(), "joins are collected");
+    assert!(!fixture.members["m0"].1.is_empty());
+    fixture.allow("m0", "");
+    fixture.beat("m0");
+    fixture.beat("m0");
+    assert!(fixture.members["m0"].1.is_empty());
+    assert!(fixture.group.target("m39").is_some());
 }

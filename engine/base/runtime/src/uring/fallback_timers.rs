@@ -34,20 +34,20 @@ const TIMES: [Duration; 3] = [
 
 /// The timers that bound an erroneous sleep of glommio.
 #[derive(Default)]
-pub(super) struct Backstop(RefCell<[Option<Set>; TIMES.len()]>);
+pub(super) struct FallbackTimers(RefCell<[Option<Set>; TIMES.len()]>);
 
 /// A timer that stays registered with glommio until it is dropped.
 struct Set {
     _timer: Timer,
     /// The timer's halfway point, after which it is renewed.
-    again: Instant,
+    renew_at: Instant,
 }
 
-impl Backstop {
+impl FallbackTimers {
     /// Sets or renews the timers before control returns to glommio.
     pub(super) fn set(&self, now: Instant) {
         for (set, time) in self.0.borrow_mut().iter_mut().zip(TIMES) {
-            if set.as_ref().is_some_and(|set| now < set.again) {
+            if set.as_ref().is_some_and(|set| now < set.renew_at) {
                 continue;
             }
             let mut timer = Timer::new(time);
@@ -55,7 +55,7 @@ impl Backstop {
             let _ = Pin::new(&mut timer).poll(&mut Context::from_waker(Waker::noop()));
             *set = Some(Set {
                 _timer: timer,
-                again: now + time / 2,
+                renew_at: now + time / 2,
             });
         }
     }
@@ -89,7 +89,7 @@ impl Wake for Setting {
             && let Backend::Uring(ring) = &home.backend
             && ring.is_of_this_executor()
         {
-            ring.backstop.set(Instant::now());
+            ring.fallback_timers.set(Instant::now());
         }
         task.wake_by_ref();
     }
