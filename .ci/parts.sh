@@ -101,10 +101,12 @@ part_tours() {
 }
 
 part_chaos() {
-    local seed
+    local commit seed
     step 'chaos: brokers and clients under faults' tools/chaos/run --bin "$programs" --rounds 12 --seed 1 --faults kill,pause,kill-all,cut,cut-one-way,full-disk,move,roll,cut+kill,full-disk+pause,move+kill
     release || return 0
-    step 'chaos: rolling upgrade' tools/chaos/upgrade 9c5adb1 --bin "$programs"
+    for commit in 9c5adb1 5f9e866; do
+        step "chaos: rolling upgrade from $commit" tools/chaos/upgrade "$commit" --bin "$programs"
+    done
     step 'chaos: producer stalls caused by one faulty broker' tools/chaos/stalls --bin "$programs"
     # The skewed load would fill the small disks in one run of 100 rounds.
     for seed in 1 2 3 4 5; do
