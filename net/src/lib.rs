@@ -11,6 +11,7 @@
 //! - [`http`]: a small HTTP/1.1 server for metrics and health checks.
 //! - [`pauses`]: the pauses of a shard, shared with the watchdog.
 //! - [`task_watch`]: records which task a shard is running, for the watchdog.
+//! - [`fuzz`]: the fuzz body of the TLS record layer.
 //!
 //! Invariant: a connection belongs to the shard encoded in its connection ids, regardless of the
 //! source address of its datagrams or the socket that receives them.
@@ -42,6 +43,6 @@ pub use steering::{
     initial_cid_for_first_shard,
 };
 pub use tcp::{
-    Room, Rope, TcpAcceptor, TcpConnection, TcpGroup, TcpSocket, TlsLayer, bind_tcp_group,
+    Room, Rope, TcpAcceptor, TcpConnection, TcpGroup, TcpSocket, TlsLayer, bind_tcp_group, fuzz,
 };
 pub use tls::{PeerFiles, PeerIdentity, ServerIdentity, proven_peer};

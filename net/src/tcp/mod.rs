@@ -22,4 +22,4 @@ pub use connection::{Room, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};
 pub use rope::Rope;
 pub use socket::{TcpPath, TcpSocket};
-pub use tls::TlsLayer;
+pub use tls::{TlsLayer, fuzz};

@@ -131,7 +131,7 @@ impl Handshake {
     }
 }
 
-fn encoded<Data>(mut data: EncodeTlsData<'_, Data>) -> Bytes {
+pub(super) fn encoded<Data>(mut data: EncodeTlsData<'_, Data>) -> Bytes {
     let Err(EncodeError::InsufficientSize(size)) = data.encode(&mut []) else {
         return Bytes::new();
     };

@@ -13,6 +13,7 @@
 
 mod cipher;
 mod error;
+pub mod fuzz;
 mod handshake;
 mod records;
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod console;
 mod coordinators;
 mod kafka;
 mod model;
+mod net;
 mod queues;
 mod security;
 mod storage;
@@ -24,6 +25,7 @@ pub fn targets() -> Vec<Target> {
         queues::targets(),
         kafka::targets(),
         coordinators::targets(),
+        net::targets(),
         security::targets(),
         console::targets(),
     ]
