@@ -42,15 +42,17 @@ pub(crate) async fn try_read(
             Err(error) => return Err(failed(partition, &error)),
         }
     }
-    let read = partition.try_read_remote(range, limit, Access::Sequential);
+    let read = partition
+        .remote()
+        .try_read(range, limit, Access::Sequential);
     Ok(read
         .map_err(|error| failed(partition, &error))?
         .map(|read| (read, Source::Device)))
 }
 
-/// Returns whether a read at `offset` needs [`Shard::unless_stalled`].
+/// Returns whether a read at `offset` needs [`millrace_shard::shard::Directories::unless_stalled`].
 pub(crate) fn may_stall(shard: &Shard, partition: &Partition, offset: Offset) -> bool {
-    shard.has_several_directories() && !partition.log().is_in_tail(offset)
+    shard.directories().has_several() && !partition.log().is_in_tail(offset)
 }
 
 /// Reads the frame that contains `offset` from either tier.
@@ -72,7 +74,7 @@ pub(crate) async fn read_frame(
 
 /// Waits until the offsets of a read-only partition are current.
 pub(crate) async fn refresh_offsets(partition: &Partition) -> Result<(), Rejection> {
-    let refreshed = partition.refresh_offsets().await;
+    let refreshed = partition.remote().refresh_offsets().await;
     refreshed
         .map_err(|error| Rejection::new(error.code(), format!("{}: {error}", partition.name())))
 }

@@ -220,7 +220,7 @@ impl SimulatedBroker {
         shards
             .iter()
             .filter_map(Weak::upgrade)
-            .map(|it| it.remote_read_stats().cache_bytes)
+            .map(|it| it.tiering().remote_read_stats().cache_bytes)
             .sum()
     }
 

@@ -104,16 +104,21 @@ impl Drop for ReaderMemory {
 fn listen(shard: usize, sender: flume::Sender<Event>) -> Message {
     Message::Work(Box::new(move |owner: &Rc<Shard>| {
         let (metrics, weak) = (owner.metrics().clone(), Rc::downgrade(owner));
-        owner.storage().on_memory_pressure(Rc::new(move || {
-            let remote_misses = weak.upgrade().map_or(0, |it| it.remote_read_stats().misses);
-            let shortage = Event::Shortage {
-                shard,
-                misses: metrics.counter(Counter::CacheMisses) + remote_misses,
-                lacks_chunks: device_memory::lacks_chunks(),
-            };
-            // The receiver is gone during shutdown.
-            let _ = sender.send(shortage);
-        }));
+        owner
+            .directories()
+            .storage()
+            .on_memory_pressure(Rc::new(move || {
+                let remote_misses = weak
+                    .upgrade()
+                    .map_or(0, |it| it.tiering().remote_read_stats().misses);
+                let shortage = Event::Shortage {
+                    shard,
+                    misses: metrics.counter(Counter::CacheMisses) + remote_misses,
+                    lacks_chunks: device_memory::lacks_chunks(),
+                };
+                // The receiver is gone during shutdown.
+                let _ = sender.send(shortage);
+            }));
     }))
 }
 
@@ -179,7 +184,7 @@ fn execute(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Messag
         shard.metrics().set(Gauge::ReaderMemory, order.bytes);
         let limits = own.with(order.bytes);
         let Some((bytes, reason)) = order.returned else {
-            return shard.storage().set_reader_memory(limits);
+            return shard.directories().storage().set_reader_memory(limits);
         };
         shard.metrics().add(counter(reason), bytes);
         device_memory::clear_stock();
@@ -187,15 +192,15 @@ fn execute(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Messag
         // release their pages too.
         let is_over = order.bytes == 0;
         let meanwhile = if is_over { own.at_worst() } else { limits };
-        shard.storage().set_reader_memory(meanwhile);
+        shard.directories().storage().set_reader_memory(meanwhile);
         let trimming = Rc::clone(shard);
         shard.spawn(async move {
             let mut time_slice = TimeSlice::default();
-            while trimming.storage().trim() {
+            while trimming.directories().storage().trim() {
                 time_slice.proceed().await;
             }
             if is_over {
-                trimming.storage().set_reader_memory(limits);
+                trimming.directories().storage().set_reader_memory(limits);
             }
         });
     }))

@@ -88,7 +88,7 @@ pub(super) async fn restore(
     target: &ClusterTarget,
     intent: Intent,
 ) -> Result<RestoreReport, Rejection> {
-    let bucket = &*shard.require_bucket()?;
+    let bucket = &*shard.tiering().require_bucket()?;
     let nothing = || invalid("the store holds no other cluster; check remote.storage.url");
     let found: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
         Err(StoreError::Rejected(reason)) if is_damage(&reason) => {
@@ -102,7 +102,7 @@ pub(super) async fn restore(
         Some(store) => store,
         None => infer_store(bucket).await?.ok_or_else(nothing)?,
     };
-    let is_ours = store.founding == shard.founding_id()?.to_string();
+    let is_ours = store.founding == shard.tiering().founding_id()?.to_string();
     let stored: Option<RestorePlan> = match is_ours {
         true => document::read(bucket, &RestorePlan::key(store.generation)).await?,
         false => None,
@@ -124,7 +124,7 @@ pub(super) async fn restore(
             } else {
                 shard.require_feature_level(TIERED_STORAGE).await?;
                 store = take_over(shard, store, source).await?;
-                fence(shard, shard.owner_in(&store)?, &snapshots, target)
+                fence(shard, shard.tiering().owner_in(&store)?, &snapshots, target)
                     .await
                     .map_err(interrupted)?
             }
@@ -212,7 +212,7 @@ async fn take_over(
     store: StoreRecord,
     source: u64,
 ) -> Result<StoreRecord, StoreError> {
-    let founding_id = shard.founding_id()?.to_string();
+    let founding_id = shard.tiering().founding_id()?.to_string();
     if store.founding == founding_id {
         return Ok(store);
     }
@@ -235,8 +235,8 @@ async fn replace_store(
     let change = |stored: Option<&StoreRecord>| {
         Ok(stored.is_none_or(|it| it == expected).then(|| next.clone()))
     };
-    document::update(&*shard.require_bucket()?, keys::STORE, change).await?;
-    shard.verify_store().await
+    document::update(&*shard.tiering().require_bucket()?, keys::STORE, change).await?;
+    shard.tiering().verify_store().await
 }
 
 /// Fences all topics and stores the plan. Returns the plan of a concurrent restore if that won.
@@ -256,10 +256,10 @@ async fn fence(
         RestorePlan::select(shard, &snapshots.metadata, &target.topics, Some(owner)).await?;
     plan.source = snapshots.generation;
     plan.load_heads(shard, Some(owner)).await?;
-    shard.verify_store().await?;
+    shard.tiering().verify_store().await?;
     let create = |stored: Option<&RestorePlan>| Ok(stored.is_none().then(|| plan.clone()));
     let stored = document::update(
-        &*shard.require_bucket()?,
+        &*shard.tiering().require_bucket()?,
         &RestorePlan::key(owner.generation),
         create,
     )

@@ -33,7 +33,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let changed = shard.service::<Backups>().changed.notified();
         let cluster = shard.metadata().cluster().clone();
         second.retain(|id, _| cluster.deleted_topic(*id).is_some());
-        let retry = shard.tier_settings().snapshot_interval.min(RETRY_PAUSE);
+        let retry = shard
+            .tiering()
+            .settings()
+            .snapshot_interval
+            .min(RETRY_PAUSE);
         let (mut result, mut pauses) = (Ok(()), Vec::new());
         for topic in cluster.deleted_topics() {
             let due = purge_time(&shard, topic).or_else(|| second.get(&topic.id).copied());
@@ -43,7 +47,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
                 result = advance(&shard, topic, &mut second).await.and(result);
             }
             if result.as_ref().is_err_and(|it| {
-                it.code == ErrorCode::KafkaStorageError || shard.store_rejection().is_some()
+                it.code == ErrorCode::KafkaStorageError
+                    || shard.tiering().store_rejection().is_some()
             }) {
                 break;
             }
@@ -64,7 +69,7 @@ pub(super) fn purge_time(shard: &Shard, topic: &DeletedTopic) -> Option<Timestam
     };
     Some(after(
         Timestamp(since_ms),
-        shard.tier_settings().deleted_topic_grace,
+        shard.tiering().settings().deleted_topic_grace,
     ))
 }
 
@@ -74,8 +79,10 @@ async fn advance(
     second: &mut SecondPurges,
 ) -> Result<(), Rejection> {
     let (bucket, owner) = (
-        &*shard.require_bucket()?,
-        shard.owner_in(&shard.verify_store().await?)?,
+        &*shard.tiering().require_bucket()?,
+        shard
+            .tiering()
+            .owner_in(&shard.tiering().verify_store().await?)?,
     );
     if shard.metadata().cluster().deleted_topic(topic.id) != Some(topic) {
         return Ok(());
@@ -99,11 +106,11 @@ async fn advance(
         DeletionStage::Purging | DeletionStage::Purged => {
             write_descriptor(shard, topic.id, owner).await?;
             // A cluster that takes over after this check sees the descriptor.
-            shard.verify_store().await?;
+            shard.tiering().verify_store().await?;
             try_all(partitions.map(|it| purge(bucket, it, topic.epoch)))
                 .await
                 .map_err(StoreError::from)?;
-            let again = after(clock::timestamp(), shard.tier_settings().trash_grace);
+            let again = after(clock::timestamp(), shard.tiering().settings().trash_grace);
             if second.insert(topic.id, again).is_none() {
                 return Ok(());
             }
@@ -142,8 +149,12 @@ async fn check_not_restored(bucket: &dyn Bucket, topic: &DeletedTopic) -> Result
 }
 
 async fn write_descriptor(shard: &Shard, id: TopicId, owner: Owner) -> Result<(), StoreError> {
-    match shard.descriptor(id, owner.generation) {
-        Some(descriptor) => descriptor.write(&*shard.require_bucket()?, id).await,
+    match shard.tiering().descriptor(id, owner.generation) {
+        Some(descriptor) => {
+            descriptor
+                .write(&*shard.tiering().require_bucket()?, id)
+                .await
+        }
         None => Ok(()),
     }
 }

@@ -70,7 +70,7 @@ pub(super) async fn ids(bucket: &dyn Bucket) -> Result<BTreeSet<TopicId>, StoreE
 /// Returns a store of `remote.storage.sources`, or the cluster's own.
 pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucket>, Rejection> {
     let Some(name) = source else {
-        return Ok(shard.require_bucket()?);
+        return Ok(shard.tiering().require_bucket()?);
     };
     // The name is not repeated, because a URL given by mistake may contain credentials.
     let unknown = || {
@@ -79,7 +79,7 @@ pub(super) fn bucket(shard: &Shard, source: Option<&str>) -> Result<Rc<dyn Bucke
             shard.broker()
         ))
     };
-    shard.source_bucket(name).ok_or_else(unknown)
+    shard.tiering().source_bucket(name).ok_or_else(unknown)
 }
 
 /// Lists a page of topics. For the cluster's own store, the metadata takes precedence.
@@ -107,7 +107,7 @@ pub(super) async fn list(
     let known = ids
         .iter()
         .filter(|_| is_own)
-        .filter_map(|id| Some((*id, shard.descriptor(*id, 0)?)));
+        .filter_map(|id| Some((*id, shard.tiering().descriptor(*id, 0)?)));
     let known = BTreeMap::from_iter(known);
     let stored = Descriptors::read(
         &*bucket,

@@ -76,7 +76,7 @@ impl MetadataSnapshot {
 
     /// Stores the snapshot and the descriptors of changed topics, unless the store's are newer.
     pub(super) async fn write(mut self, shard: &Shard, generation: u64) -> Result<(), Rejection> {
-        let (bucket, key) = (&*shard.require_bucket()?, Self::key(generation));
+        let (bucket, key) = (&*shard.tiering().require_bucket()?, Self::key(generation));
         self.revision.generation = generation;
         let stored: Option<Self> = document::read(bucket, &key).await?;
         let stored = stored.unwrap_or_default().topics;

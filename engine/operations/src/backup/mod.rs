@@ -91,7 +91,7 @@ impl Service for Backups {
 
 /// Starts the background tasks, if this shard runs them.
 pub fn start(shard: &Rc<Shard>) {
-    if shard.id() == ShardId(0) && shard.bucket().is_some() {
+    if shard.id() == ShardId(0) && shard.tiering().bucket().is_some() {
         shard.spawn_background(write_snapshots(Rc::clone(shard)));
         shard.spawn_background(deletion::run(Rc::clone(shard)));
     }
@@ -105,8 +105,8 @@ async fn write_snapshots(shard: Rc<Shard>) {
     loop {
         let changed = shard.service::<Backups>().changed.notified();
         let round = async {
-            if !is_verified || shard.store_rejection().is_some() {
-                shard.verify_store().await?;
+            if !is_verified || shard.tiering().store_rejection().is_some() {
+                shard.tiering().verify_store().await?;
                 is_verified = true;
             }
             let written = metadata.write_if_changed(&shard).await;
@@ -114,7 +114,7 @@ async fn write_snapshots(shard: Rc<Shard>) {
         };
         let result = round.await;
         report(&shard, Task::Snapshots, &result);
-        let interval = shard.tier_settings().snapshot_interval;
+        let interval = shard.tiering().settings().snapshot_interval;
         match result {
             Ok(()) => sleep(interval).await,
             Err(_) => or(changed, sleep(interval.min(RETRY_PAUSE))).await,
@@ -125,7 +125,7 @@ async fn write_snapshots(shard: Rc<Shard>) {
 /// Returns the generation in which snapshots are written. An unfinished restore suspends them,
 /// because the cluster is incomplete.
 async fn snapshot_generation(shard: &Shard) -> Result<u64, Rejection> {
-    let store = shard.verify_store().await?;
+    let store = shard.tiering().verify_store().await?;
     match store.restoring {
         None => Ok(store.generation),
         Some(_) => Err(invalid(
@@ -149,7 +149,9 @@ fn report(shard: &Shard, task: Task, result: &Result<(), Rejection>) {
         millrace_log::warn!("{failure}");
     }
     failures[task as usize] = failure;
-    shard.set_backup_failure(failures.iter().flatten().next().cloned());
+    shard
+        .tiering()
+        .set_backup_failure(failures.iter().flatten().next().cloned());
 }
 
 /// Returns whether this is the active broker with the lowest ID.

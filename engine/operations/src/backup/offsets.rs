@@ -107,7 +107,11 @@ impl OffsetsWriter {
                     groups,
                 };
                 if let Err(error) = snapshot
-                    .write(&*shard.require_bucket()?, generation, log.partition)
+                    .write(
+                        &*shard.tiering().require_bucket()?,
+                        generation,
+                        log.partition,
+                    )
                     .await
                 {
                     result = Err(error.into());
@@ -193,7 +197,10 @@ pub(super) async fn restore(
             ..GroupBackup::default()
         })
     });
-    let (queries, bucket) = (ClusterQueries::new(shard), shard.require_bucket()?);
+    let (queries, bucket) = (
+        ClusterQueries::new(shard),
+        shard.tiering().require_bucket()?,
+    );
     try_all(parts.map(|part| commit(shard, &queries, part))).await?;
     try_all(
         snapshots

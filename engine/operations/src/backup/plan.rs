@@ -50,7 +50,7 @@ impl RestorePlan {
         requested: &[String],
         owner: Option<Owner>,
     ) -> Result<Self, Rejection> {
-        let bucket = &*shard.require_bucket()?;
+        let bucket = &*shard.tiering().require_bucket()?;
         let (ids, fence) = (
             descriptors::ids(bucket).await?,
             owner.map(|it| it.generation),
@@ -123,7 +123,7 @@ impl RestorePlan {
         shard: &Shard,
         owner: Option<Owner>,
     ) -> Result<(), Rejection> {
-        let bucket = &*shard.require_bucket()?;
+        let bucket = &*shard.tiering().require_bucket()?;
         let all = self
             .topics
             .iter_mut()

@@ -126,7 +126,7 @@ fn audit(shard: &Shard, caller: &Caller<'_>, target: &RestoreTarget) {
 #[inline(never)]
 fn start(shard: &Rc<Shard>, target: RestoreTarget, intent: Intent) -> Result<u64, Rejection> {
     match &target {
-        RestoreTarget::Cluster(_) => drop(shard.require_bucket()?),
+        RestoreTarget::Cluster(_) => drop(shard.tiering().require_bucket()?),
         RestoreTarget::Topic(target) => topic::check(shard, target)?,
     }
     let mut last = shard.service::<Backups>().job.borrow_mut();

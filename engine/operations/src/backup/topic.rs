@@ -118,7 +118,7 @@ impl TopicPlan {
             notes.push("min.insync.replicas exceeds the replication factor".to_owned());
         }
         if let Some(source) = topic.overrides.get(TIERING_SOURCE)
-            && shard.source_bucket(source).is_none()
+            && shard.tiering().source_bucket(source).is_none()
         {
             notes.push(format!(
                 "it cannot be read until remote.storage.sources has `{source}`"
@@ -193,7 +193,7 @@ pub(super) async fn restore(
     let bucket = descriptors::bucket(shard, target.source.as_deref())?;
     let generation = match target.source {
         Some(_) => 0,
-        None => shard.verify_store().await?.generation,
+        None => shard.tiering().verify_store().await?.generation,
     };
     let (id, mut topic) = find(shard, target).await?;
     topic.name = target.new_name.clone().unwrap_or(topic.name);

@@ -137,7 +137,10 @@ impl<M: Machine> Coordinator<M> {
         shard: &Shard,
         check: impl FnOnce(&mut M) -> T,
     ) -> T {
-        shard.until_stalled(&self.partition().directory()).await;
+        shard
+            .directories()
+            .until_stalled(&self.partition().directory())
+            .await;
         self.machine(check)
     }
 

@@ -352,7 +352,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
     let is_ours = |log: &LogId| {
         log.topic == topic.id && shard.owns(*log) && shard.metadata().led(*log).is_ok()
     };
-    match shard.log_directories().await {
+    match shard.directories().logs().await {
         Ok(logs) => logs.into_iter().filter(is_ours).collect(),
         Err(error) => {
             millrace_log::warn!(%error, "cannot preload coordinators; they will be loaded on demand");

@@ -25,13 +25,13 @@ pub(super) async fn respond(
     if let Some(plan) = plan {
         document.plan = Some(describe(shard, &plan, may_describe).await);
     }
-    if let DirectoryPlan::Next(next) = shard.directory_plan().await {
+    if let DirectoryPlan::Next(next) = shard.directories().plan().await {
         let topic = shard.metadata().name(next.log.topic).to_string();
         document.directory_move = may_describe(&topic).then(|| DirectoryMoveEntry {
             broker: shard.broker().0,
             topic,
             partition: next.log.partition.0,
-            to: shard.directories()[usize::from(next.target)]
+            to: shard.directories().all()[usize::from(next.target)]
                 .state()
                 .path()
                 .display()

@@ -248,7 +248,7 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
         .map_or(Stage::ALL, std::slice::from_ref)
     {
         time_slice.proceed().await;
-        if stage == Stage::Remote && wanted.stage.is_none() && !shard.has_stores() {
+        if stage == Stage::Remote && wanted.stage.is_none() && !shard.tiering().has_stores() {
             continue;
         }
         let before = base.as_ref().map(|it| it.stage(stage)).unwrap_or_default();

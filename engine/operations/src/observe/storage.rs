@@ -45,8 +45,8 @@ fn placement(owner: &Shard, log: LogId) -> PlacementEntry {
     let running = status.as_ref().filter(|it| it.failure.is_none());
     PlacementEntry {
         partition: log.partition.0,
-        directory: owner.directory_of(log).map(path),
-        moving_to: running.map(|it| path(&owner.directories()[usize::from(it.target.0)])),
+        directory: owner.directories().of(log).map(path),
+        moving_to: running.map(|it| path(owner.directories().at(it.target))),
         failure: status.and_then(|it| it.failure),
     }
 }

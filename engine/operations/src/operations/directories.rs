@@ -40,13 +40,13 @@ pub async fn measure(
 ) -> Result<Vec<ReplicaUse>, Rejection> {
     let logs = shard.pace().map(logs, |log| (log, ())).await;
     let measure = |owner: Rc<Shard>, log, ()| async move {
-        if owner.directory_of(log).is_none() && owner.metadata().is_held(log) {
+        if owner.directories().of(log).is_none() && owner.metadata().is_held(log) {
             // The entry stays in memory if it cannot be saved.
-            let _ = Box::pin(owner.place(log)).await;
+            let _ = Box::pin(owner.directories().place(log)).await;
         }
         let bytes = owner.disk_bytes(log).await.ok();
         let remote_bytes = owner.remote_bytes(log).await;
-        let directory = owner.directory_of(log).map(|it| it.index());
+        let directory = owner.directories().of(log).map(|it| it.index());
         let moving = owner.move_status(log);
         let moving = moving.filter(|it| it.failure.is_none() && Some(it.target) != directory);
         Ok(ReplicaUse {
@@ -80,7 +80,10 @@ pub async fn move_replica(
     caller.may(Operation::Alter, Resource::CLUSTER)?;
     let target = find(shard, path)?;
     target.check_online()?;
-    let source = log.as_ref().ok().and_then(|log| shard.directory_of(*log));
+    let source = log
+        .as_ref()
+        .ok()
+        .and_then(|log| shard.directories().of(*log));
     // Naming the current directory cancels a move, even one that leaves a cordoned directory.
     if is_cordoned(shard, target) && source.is_none_or(|it| it.index() != target.index()) {
         let message = format!("the directory {path} is cordoned");
@@ -92,7 +95,7 @@ pub async fn move_replica(
     let is_held = shard.metadata().is_held(log);
     match source.filter(|_| is_held) {
         Some(source) => source.check_online()?,
-        None => shard.prefer_directory(log, index),
+        None => shard.directories().prefer(log, index),
     }
     if !is_held {
         let message = format!("broker {} has no replica of {name}", shard.broker());

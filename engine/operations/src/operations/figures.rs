@@ -75,9 +75,9 @@ pub(crate) async fn of_open(
             let (mut found, mut pace) = (Vec::new(), shard.pace());
             for log in logs {
                 if let Some(partition) = shard.open_partition(log) {
-                    match partition.knows_offsets() {
+                    match partition.remote().knows_offsets() {
                         Ok(true) => found.push((log, figures(&shard, &partition))),
-                        _ => partition.poll_source(),
+                        _ => partition.remote().poll_source(),
                     }
                 }
                 pace.step().await;

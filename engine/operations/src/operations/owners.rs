@@ -55,7 +55,8 @@ where
         let responses = &responses;
         async move {
             let responded = shard.on(owner, move |owner| async move {
-                if owner.has_stores() && queries.iter().any(|(log, _)| may_be_remote(&owner, *log))
+                if owner.tiering().has_stores()
+                    && queries.iter().any(|(log, _)| may_be_remote(&owner, *log))
                 {
                     return handle_concurrently(&owner, queries, respond)
                         .boxed_local()

@@ -38,7 +38,7 @@ pub async fn set(
 
 /// Pins a topic whose replicas were just assigned. The assignment stands even if this fails.
 pub(super) async fn keep_assignment(shard: &Shard, topic: TopicId) {
-    let had_choice = shard.peers().is_some() || shard.directories().len() > 1;
+    let had_choice = shard.peers().is_some() || shard.directories().all().len() > 1;
     let is_pinned = shard.metadata().cluster().is_pinned(topic);
     if had_choice
         && !is_pinned

@@ -416,7 +416,7 @@ async fn time_at(
     let log = partition.log();
     let offset = offset.max(partition.log_start());
     if partition.is_remote(offset) {
-        return partition.remote_time_at(offset, deadline).await;
+        return partition.remote().time_at(offset, deadline).await;
     }
     let mut reading = pin!(log.read(offset, 0, partition.high_watermark()));
     let read = match poll_once(reading.as_mut()).await {

@@ -93,7 +93,7 @@ pub async fn find_offsets_within(
     timeout: Option<Duration>,
 ) -> Vec<Result<Option<FoundOffset>, Rejection>> {
     let deadline = millrace_runtime::now()
-        + timeout.unwrap_or_else(|| shard.tier_settings().list_offsets_timeout);
+        + timeout.unwrap_or_else(|| shard.tiering().settings().list_offsets_timeout);
     let queries = allowed(shard, caller, Operation::Describe, queries);
     let find = move |shard: Rc<Shard>, log, (position, epoch)| async move {
         let partition = led(&shard, log, epoch).await?;
@@ -126,6 +126,7 @@ async fn locate_unless_stalled(
         return locating.await;
     }
     let found = shard
+        .directories()
         .unless_stalled(partition, locating.boxed_local())
         .await;
     found.unwrap_or_else(|| Err(partition.directory().rejection("does not respond")))
@@ -447,7 +448,7 @@ async fn find_largest_timestamp(
     // The log's largest timestamp is not visible to readers: its record is not durable yet, or was
     // deleted from the middle of a segment. Scan the visible records instead.
     let (mut from, end) = (partition.local_start(), isolation.end(partition));
-    let mut largest = Box::pin(partition.largest_remote_timestamp())
+    let mut largest = Box::pin(partition.remote().largest_timestamp())
         .await
         .map_err(reject)?;
     while from < end {

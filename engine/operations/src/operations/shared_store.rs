@@ -34,7 +34,7 @@ impl TypedRequest for StoreIdRequest {
 
     fn serve(self, shard: &Rc<Shard>) -> ServiceFuture<'_, Result<Text, Rejection>> {
         Box::pin(async move {
-            match shard.store_id().await {
+            match shard.tiering().store_id().await {
                 Ok(id) => Ok(Text(id.to_string())),
                 Err(StoreError::Rejected(_)) => Ok(Text(String::new())),
                 Err(StoreError::Unavailable(reason)) => {
@@ -48,7 +48,7 @@ impl TypedRequest for StoreIdRequest {
 /// Fails if this broker's store is rejected, or an active broker has another one or none. Brokers
 /// that do not respond in time are skipped.
 pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
-    let own = shard.store_id().await?.to_string();
+    let own = shard.tiering().store_id().await?.to_string();
     let others: Vec<_> = {
         let cluster = shard.metadata().cluster();
         let brokers = cluster.brokers().map(|it| it.id);

@@ -54,7 +54,7 @@ pub(super) async fn describe(
 async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
     let mut part = StorageDocument {
         broker: shard.broker().0,
-        directories: vec![DirectoryEntry::default(); shard.directories().len()],
+        directories: vec![DirectoryEntry::default(); shard.directories().all().len()],
         ..StorageDocument::default()
     };
     if shard.id() == ShardId(0) {
@@ -64,7 +64,7 @@ async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
             .map(|it| directory(&shard, it))
             .collect();
         part.stores = stores(&shard);
-        part.tiering.backup_failure = shard.backup_failure();
+        part.tiering.backup_failure = shard.tiering().backup_failure();
     }
     let mut pace = shard.pace();
     for partition in shard.open_partitions() {
@@ -74,7 +74,7 @@ async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
         add_uploads(&mut part, &shard, &partition);
         pace.step().await;
     }
-    part.tiering.backlog_bytes += shard.unopened_backlog_bytes();
+    part.tiering.backlog_bytes += shard.uploads().unopened_backlog_bytes();
     add_moves(&mut part, &shard).await;
     add_reads(&mut part, &shard);
     truncate(&mut part);
@@ -83,7 +83,7 @@ async fn of_shard(shard: Rc<Shard>) -> StorageDocument {
 
 fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
     let state = directory.state();
-    let fault = match shard.directories().len() {
+    let fault = match shard.directories().all().len() {
         1 => shard.condition().disk,
         _ => state.fault(),
     };
@@ -105,8 +105,11 @@ fn directory(shard: &Shard, directory: &Directory) -> DirectoryEntry {
 }
 
 fn stores(shard: &Shard) -> Vec<StoreEntry> {
-    let entries = shard.store_statuses().into_iter().map(|it| {
-        let foreign = shard.store_rejection().filter(|_| it.name.is_none());
+    let entries = shard.tiering().store_statuses().into_iter().map(|it| {
+        let foreign = shard
+            .tiering()
+            .store_rejection()
+            .filter(|_| it.name.is_none());
         StoreEntry {
             failure: it
                 .rejection
@@ -128,7 +131,7 @@ fn stores(shard: &Shard) -> Vec<StoreEntry> {
 }
 
 fn add_uploads(part: &mut StorageDocument, shard: &Shard, partition: &Partition) {
-    let Some(status) = partition.tier_status().filter(|_| partition.is_leader()) else {
+    let Some(status) = partition.tier().status().filter(|_| partition.is_leader()) else {
         return;
     };
     let totals = &mut part.tiering;
@@ -147,7 +150,7 @@ fn backlog(shard: &Shard, partition: &Partition, status: &TierStatus) -> Option<
         .backlog_since
         .map(|since| clock::timestamp().0.saturating_sub(since.0));
     let age_ms = u64::try_from(age_ms.unwrap_or(0)).unwrap_or(0);
-    let settings = shard.tier_settings();
+    let settings = shard.tiering().settings();
     let usual = settings.upload_interval + settings.commit_interval + OVERDUE_AFTER;
     let lag_ms = partition.log().settings().copy_lag_limit_ms();
     let is_overdue =
@@ -174,7 +177,7 @@ fn backlog(shard: &Shard, partition: &Partition, status: &TierStatus) -> Option<
 async fn add_moves(part: &mut StorageDocument, shard: &Shard) {
     let mut pace = shard.pace();
     for (log, status) in shard.move_statuses() {
-        let target = shard.directories()[usize::from(status.target.0)].state();
+        let target = shard.directories().at(status.target).state();
         part.moving += u64::from(status.failure.is_none());
         part.moves.push(MoveEntry {
             topic: shard.metadata().name(log.topic).to_string(),
@@ -189,7 +192,10 @@ async fn add_moves(part: &mut StorageDocument, shard: &Shard) {
 }
 
 fn add_reads(part: &mut StorageDocument, shard: &Shard) {
-    let (stats, failures) = (shard.remote_read_stats(), shard.remote_read_failures());
+    let (stats, failures) = (
+        shard.tiering().remote_read_stats(),
+        shard.tiering().remote_read_failures(),
+    );
     let totals = &mut part.tiering;
     totals.cache_bytes = stats.cache_bytes;
     totals.cache_hits = stats.hits;

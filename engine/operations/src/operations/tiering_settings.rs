@@ -98,7 +98,7 @@ fn blocker(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<Strin
     if is_internal_topic(topic) || settings.remote_storage_source.is_some() {
         return Some("internal and read-only topics cannot be tiered".to_owned());
     }
-    if shard.bucket().is_none() {
+    if shard.tiering().bucket().is_none() {
         return Some(
             "tiered storage is disabled; set remote.storage.url on every broker".to_owned(),
         );
@@ -110,6 +110,7 @@ fn blocker(shard: &Shard, topic: &str, settings: &TopicSettings) -> Option<Strin
         return Some(rejection.message);
     }
     shard
+        .tiering()
         .store_statuses()
         .into_iter()
         .find_map(|it| it.rejection)

@@ -128,7 +128,7 @@ impl Portion {
             (Rc::clone(shard), Rc::clone(partition), Rc::clone(settings));
         let reading =
             Box::pin(async move { Self::read(&owner, &owned, range, limit, &settings).await });
-        let read = shard.unless_stalled(partition, reading).await;
+        let read = shard.directories().unless_stalled(partition, reading).await;
         read.unwrap_or(Err(ErrorCode::KafkaStorageError))
     }
 

@@ -231,7 +231,10 @@ impl Queue {
             state.next_available(Offset::ZERO..end, &context.settings)
         });
         // The end of a load notifies the watcher. Asking at the end releases the last remote records.
-        let is_loading = self.partition.is_loading(next.flatten().unwrap_or(end));
+        let is_loading = self
+            .partition
+            .remote()
+            .is_loading(next.flatten().unwrap_or(end));
         let is_available = next
             .flatten()
             .is_some_and(|next| !is_loading || self.can_overtake(shard, group, next..end));

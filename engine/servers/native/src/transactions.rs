@@ -61,7 +61,7 @@ pub(super) async fn respond(
             Ok(TransactionResponse::LeaderEpoch(latest))
         }
         TransactionRequest::LocalStart { log } => {
-            let start = async move |owner: Rc<Shard>| owner.final_local_start(log).await;
+            let start = async move |owner: Rc<Shard>| owner.tiering().final_local_start(log).await;
             let start = shard.on(shard.owner(log), start).await?;
             Ok(TransactionResponse::LocalStart(start))
         }

@@ -10,11 +10,10 @@ use millrace_controller::FullFiles;
 use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::Spinner;
 use millrace_replication::Rejection;
-use millrace_replication::partition::Acks;
 use millrace_storage::disk::{IoQueue, ShardDisk};
 use millrace_storage::{HighWatermarks, Storage};
 
-use super::{DeviceWatch, JournalGroup, Journaling, Partition};
+use super::{DeviceWatch, JournalGroup, Journaling, PartitionLog};
 use crate::budget::MemoryBudget;
 
 /// The parts of a [`Directory`] that exist before its shard does.
@@ -148,44 +147,19 @@ impl Directory {
             None => format!("in {path}"),
         }
     }
-}
-
-impl Partition {
-    /// Returns the directory of the partition's log.
-    pub fn directory(&self) -> Rc<Directory> {
-        Rc::clone(&self.directory.borrow())
-    }
-
-    /// Adopts the directory to which the log is moving. Its writes must be paused.
-    pub(crate) fn set_directory(&self, directory: &Rc<Directory>) {
-        self.directory.replace(Rc::clone(directory));
-        self.member.change_journal();
-    }
 
     /// Returns whether the directory accepts a batch from a producer.
-    pub(super) fn accepts_produced(&self) -> bool {
-        self.accepts_within(&self.directory.borrow().requests)
+    pub(super) fn accepts_produced(&self, log: &PartitionLog) -> bool {
+        self.accepts_within(log, &self.requests)
     }
 
     /// Returns whether the directory accepts data that holds memory of `budget`.
-    pub(super) fn accepts_within(&self, budget: &MemoryBudget) -> bool {
-        match self.directory.borrow().intake.get() {
+    pub(super) fn accepts_within(&self, log: &PartitionLog, budget: &MemoryBudget) -> bool {
+        match self.intake.get() {
             Intake::Open => true,
             // An idle log takes one batch, so that load on other disks cannot starve it.
-            Intake::Limited => budget.used() <= budget.limit() / 2 || !self.log.has_volatile(),
+            Intake::Limited => budget.used() <= budget.limit() / 2 || !log.has_volatile(),
             Intake::Closed => false,
         }
-    }
-
-    /// Returns the memory of the unwritten batches to the budgets, and times out their requests.
-    /// The batches stay in the log, so the directory must be [`Intake::Closed`] until they are written.
-    pub(crate) fn release_unwritten(&self) {
-        self.settle();
-        self.memory.release_all();
-        for acks in [Acks::All, Acks::Leader] {
-            self.lose(acks, self.log.ack_end(), ErrorCode::RequestTimedOut);
-        }
-        // Wake the batches that wait for room.
-        self.log.notify();
     }
 }

@@ -27,6 +27,7 @@ mod linger;
 mod mirror;
 mod other_copies;
 pub mod problems;
+mod reading;
 mod rebuild;
 mod records;
 mod remote;
@@ -79,7 +80,9 @@ pub use journaling::{JournalGroup, Journaling, Journals};
 pub(crate) use other_copies::RESTART_TIMEOUT;
 pub(crate) use rebuild::{CopyResponse, OtherReplica, OtherReplicas, Sources};
 pub use records::{BatchRejection, ValidationLevel, ValidationSampler};
-pub use remote::{Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, time_of};
+pub use remote::{
+    Access, LogRead, RecordLocation, RemoteReadFailure, RemoteReadStats, RemoteReader, time_of,
+};
 pub(crate) use remote::{PendingCheck, RemoteStores};
 use remote::{RemoteLog, Source};
 pub use repair::Remedy;
@@ -91,7 +94,7 @@ pub use sequences::{stamp_of, stamp_of_frame};
 use stats::PartitionStats;
 pub use stats::ProducedTotals;
 use tier_status::UploadLink;
-pub use tier_status::{BacklogCause, TierStatus};
+pub use tier_status::{BacklogCause, Tier, TierStatus};
 pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
 use waiting::{Unsettled, Waiting};
 pub use watchers::Watcher;
@@ -286,6 +289,27 @@ impl Partition {
         &self.log
     }
 
+    /// Returns the directory of the partition's log.
+    pub fn directory(&self) -> Rc<Directory> {
+        Rc::clone(&self.directory.borrow())
+    }
+
+    /// Adopts the directory to which the log is moving. Its writes must be paused.
+    pub(crate) fn set_directory(&self, directory: &Rc<Directory>) {
+        self.directory.replace(Rc::clone(directory));
+        self.member.change_journal();
+    }
+
+    /// Returns the replica's state in tiered storage.
+    pub fn tier(&self) -> Tier<'_> {
+        Tier::new(self)
+    }
+
+    /// Returns the reader of the records that are only in an object store.
+    pub fn remote(&self) -> RemoteReader<'_> {
+        RemoteReader::new(self)
+    }
+
     pub fn log_start(&self) -> Offset {
         self.source
             .as_ref()
@@ -395,7 +419,10 @@ impl Partition {
     /// Waits until the log has room for `len` more bytes. With `write.caching`, this is the only
     /// backpressure that limits producers to the device's speed.
     pub async fn room(&self, len: usize) {
-        while !self.log.has_room(len) && self.ended_with().is_none() && self.accepts_produced() {
+        while !self.log.has_room(len)
+            && self.ended_with().is_none()
+            && self.directory.borrow().accepts_produced(&self.log)
+        {
             let changed = self.log.changed();
             let ended = async {
                 self.ended().await;
@@ -438,13 +465,13 @@ impl Partition {
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Rejection::new(code, not_admitted(code)));
         let taken = admitted.and_then(|()| {
-            if !self.accepts_produced() {
+            if !self.directory.borrow().accepts_produced(&self.log) {
                 return Err(self
                     .directory()
                     .rejection("is not keeping up with its writes"));
             }
-            if self.upload.rejects_appends.get() {
-                self.admit_with_backlog(sent)?;
+            if self.tier().rejects_appends() {
+                self.tier().admit_with_backlog(sent)?;
             }
             if self.is_mirror.get() {
                 self.admit_to_mirror(sent)?;
@@ -566,7 +593,7 @@ impl Partition {
         let min = settings.min_insync_replicas;
         self.is_mirror.set(settings.mirror.is_some());
         self.log.apply_settings(settings);
-        self.record_tiering();
+        self.tier().schedule_link();
         self.record_deadline();
         self.handle_input(Input::MinInSync(min));
     }

@@ -143,4 +143,17 @@ impl Partition {
     pub fn is_settled(&self) -> bool {
         self.waiting.len() == 0
     }
+
+    /// Returns the memory of the unwritten batches to the budgets, and times out their requests.
+    /// The batches stay in the log, so the directory must be [closed](super::Intake::Closed) until
+    /// they are written.
+    pub(crate) fn release_unwritten(&self) {
+        self.settle();
+        self.memory.release_all();
+        for acks in [Acks::All, Acks::Leader] {
+            self.lose(acks, self.log.ack_end(), ErrorCode::RequestTimedOut);
+        }
+        // Wake the batches that wait for room.
+        self.log.notify();
+    }
 }

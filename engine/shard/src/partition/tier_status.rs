@@ -120,7 +120,7 @@ pub(crate) struct UploadProgress {
 pub(super) struct UploadLink {
     progress: OnceCell<Rc<UploadProgress>>,
     comparison: Cell<Comparison>,
-    pub(super) rejects_appends: Cell<bool>,
+    rejects_appends: Cell<bool>,
 }
 
 impl Drop for UploadLink {
@@ -131,35 +131,45 @@ impl Drop for UploadLink {
     }
 }
 
-impl Partition {
-    /// Records a committed head, and schedules the maintenance that acts on it.
-    pub fn record_tier(&self, head: TierState) {
-        self.set_comparison(Comparison::Matches);
-        self.log.set_tier(head);
-        self.announce_tier();
-        self.record_deadline();
-        self.settle();
+/// A replica's state in tiered storage, as [`Partition::tier`] returns it.
+#[derive(Clone, Copy)]
+pub struct Tier<'a> {
+    pub(super) partition: &'a Partition,
+}
+
+impl<'a> Tier<'a> {
+    pub(super) fn new(partition: &'a Partition) -> Self {
+        Self { partition }
     }
 
-    pub(crate) fn set_comparison(&self, comparison: Comparison) {
-        self.upload.comparison.set(comparison);
-        if comparison == Comparison::Differs && self.log.settings().tiers() {
+    /// Records a committed head, and schedules the maintenance that acts on it.
+    pub fn record_head(self, head: TierState) {
+        self.set_comparison(Comparison::Matches);
+        self.partition.log.set_tier(head);
+        self.announce();
+        self.partition.record_deadline();
+        self.partition.settle();
+    }
+
+    pub(crate) fn set_comparison(self, comparison: Comparison) {
+        self.link().comparison.set(comparison);
+        if comparison == Comparison::Differs && self.partition.log.settings().tiers() {
             // The hold makes the upload task repeat the comparison and report it.
             self.hold_evictions(true);
             self.reject_for_backlog(true);
         }
     }
 
-    pub(crate) fn comparison(&self) -> Comparison {
-        self.upload.comparison.get()
+    pub(crate) fn comparison(self) -> Comparison {
+        self.link().comparison.get()
     }
 
-    pub(crate) fn upload_progress(&self) -> Option<&Rc<UploadProgress>> {
-        self.upload.progress.get()
+    pub(crate) fn upload_progress(self) -> Option<&'a Rc<UploadProgress>> {
+        self.link().progress.get()
     }
 
     /// Returns whether the store lacks an intact copy of the records that are due for eviction.
-    pub(super) fn is_eviction_stopped(&self) -> bool {
+    pub(super) fn is_eviction_stopped(self) -> bool {
         self.upload_progress().is_some_and(|it| {
             matches!(
                 *it.eviction_failure.borrow(),
@@ -169,39 +179,47 @@ impl Partition {
     }
 
     /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
-    pub(crate) fn hold_evictions(&self, is_held: bool) {
+    pub(crate) fn hold_evictions(self, is_held: bool) {
         if self.holds_evictions() != is_held {
-            self.log.hold_evictions(is_held);
-            self.record_deadline();
-            self.announce_tier();
+            self.partition.log.hold_evictions(is_held);
+            self.partition.record_deadline();
+            self.announce();
         }
     }
 
     /// Returns whether the store may no longer have what the known head lists.
-    pub(crate) fn holds_evictions(&self) -> bool {
-        self.log.holds_evictions()
+    pub(crate) fn holds_evictions(self) -> bool {
+        self.partition.log.holds_evictions()
     }
 
     /// Returns the first offset that is not uploaded and has not expired.
-    pub fn upload_start(&self) -> Offset {
-        self.log.tier().end.max(self.log.log_start())
+    pub fn upload_start(self) -> Offset {
+        self.partition
+            .log
+            .tier()
+            .end
+            .max(self.partition.log.log_start())
     }
 
     /// Returns where the records are, or `None` if the partition is not tiered. Does no I/O.
-    pub fn tier_status(&self) -> Option<TierStatus> {
-        let (settings, tier) = (self.log.settings(), self.log.tier());
+    pub fn status(self) -> Option<TierStatus> {
+        let (settings, tier) = (self.partition.log.settings(), self.partition.log.tier());
         if !settings.tiers() && !tier.has_records() {
             return None;
         }
-        let backlog = self.upload_start()..self.high_watermark();
+        let backlog = self.upload_start()..self.partition.high_watermark();
         let has_backlog = settings.tiers() && !backlog.is_empty();
-        let progress = self.upload.progress.get().filter(|_| self.is_leader());
+        let progress = self
+            .link()
+            .progress
+            .get()
+            .filter(|_| self.partition.is_leader());
         let cause = progress.and_then(|progress| match progress.failure.borrow().clone() {
             Some(failure) => Some(failure),
             None if !has_backlog => None,
             None if !settings.uploads() => Some(BacklogCause::CopyDisabled),
             None if progress.awaits_quota.get() => Some(BacklogCause::Quota),
-            None if self.log.last_stable_offset(backlog.end) <= backlog.start => {
+            None if self.partition.log.last_stable_offset(backlog.end) <= backlog.start => {
                 Some(BacklogCause::OpenTransaction)
             }
             None => None,
@@ -211,41 +229,40 @@ impl Partition {
             .or(cause);
         let oldest = progress.and_then(|progress| progress.oldest.get());
         Some(TierStatus {
-            log_start: self.log.log_start(),
-            local_start: self.log.local_start(),
+            log_start: self.partition.log.log_start(),
+            local_start: self.partition.log.local_start(),
             tier,
-            local_bytes: self.log.stats().disk_bytes,
-            backlog_bytes: self.log.estimate_len(backlog),
+            local_bytes: self.partition.log.stats().disk_bytes,
+            backlog_bytes: self.partition.log.estimate_len(backlog),
             backlog_since: oldest.filter(|_| has_backlog).map(|(_, since)| since),
             cause,
-            rejects_appends: self.upload.rejects_appends.get()
-                && self.comparison() != Comparison::Differs,
+            rejects_appends: self.rejects_appends() && self.comparison() != Comparison::Differs,
         })
     }
 
     /// Returns the shared state if the partition needs an upload task and has none yet.
-    pub(crate) fn link_uploads(&self) -> Option<Rc<UploadProgress>> {
-        let settings = self.log.settings();
+    pub(crate) fn link_uploads(self) -> Option<Rc<UploadProgress>> {
+        let settings = self.partition.log.settings();
         let is_needed =
             settings.remote_storage_activated && settings.remote_storage_source.is_none();
-        let progress = &self.upload.progress;
+        let progress = &self.link().progress;
         (is_needed && progress.get().is_none())
             .then(|| Rc::clone(progress.get_or_init(Rc::default)))
     }
 
     /// Makes the upload task apply retention to the records in the bucket.
-    pub(crate) fn check_remote_retention(&self) {
-        if let Some(progress) = self.upload.progress.get() {
+    pub(crate) fn check_remote_retention(self) {
+        if let Some(progress) = self.link().progress.get() {
             progress.checks_retention.set(true);
             progress.wake.notify();
         }
     }
 
     /// Makes the upload task check and repair a part of the store, if this replica leads.
-    pub(crate) fn request_store_repair(&self, repair: StoreRepair) {
-        if let Some(progress) = self.upload.progress.get()
-            && self.leads_in().is_some()
-            && self.log.settings().tiers()
+    pub(crate) fn request_store_repair(self, repair: StoreRepair) {
+        if let Some(progress) = self.link().progress.get()
+            && self.partition.leads_in().is_some()
+            && self.partition.log.settings().tiers()
             && progress.repair.get() != Some(StoreRepair::Head)
         {
             progress.repair.set(Some(repair));
@@ -253,28 +270,40 @@ impl Partition {
         }
     }
 
+    pub(super) fn rejects_appends(self) -> bool {
+        self.link().rejects_appends.get()
+    }
+
     /// Sets whether producers are rejected, and returns the previous value.
-    pub(crate) fn reject_for_backlog(&self, rejects: bool) -> bool {
-        self.upload.rejects_appends.replace(rejects)
+    pub(crate) fn reject_for_backlog(self, rejects: bool) -> bool {
+        self.link().rejects_appends.replace(rejects)
     }
 
     /// Schedules maintenance, which links a tiered partition to the upload task.
-    pub(super) fn record_tiering(&self) {
-        if self.log.settings().remote_storage_activated {
-            self.context.wake_for(self.id, clock::timestamp());
+    pub(super) fn schedule_link(self) {
+        if self.partition.log.settings().remote_storage_activated {
+            self.partition
+                .context
+                .wake_for(self.partition.id, clock::timestamp());
         }
     }
 
     /// Admits only markers, because their transactions may be what holds the backlog.
     #[cold]
-    pub(super) fn admit_with_backlog(&self, sent: BatchInput<'_>) -> Result<(), Rejection> {
+    pub(super) fn admit_with_backlog(self, sent: BatchInput<'_>) -> Result<(), Rejection> {
         let reason = match self.comparison() {
             Comparison::Differs => "the log does not match the records in remote storage",
             _ => "the disk is nearly full, and uploads to remote storage have fallen behind",
         };
         match sent {
             BatchInput::Marker(..) => Ok(()),
-            _ => Err(self.rejection(ErrorCode::KafkaStorageError, reason)),
+            _ => Err(self
+                .partition
+                .rejection(ErrorCode::KafkaStorageError, reason)),
         }
+    }
+
+    fn link(self) -> &'a UploadLink {
+        &self.partition.upload
     }
 }

@@ -57,7 +57,7 @@ impl Partition {
     /// Notifies `watcher` of the next change of the offsets that consumers see or of the
     /// partition's metadata, or when the partition is closed. Call it before reading.
     pub fn watch(&self, watcher: &Rc<dyn Watcher>) {
-        self.poll_source();
+        self.remote().poll_source();
         self.update_read_state();
         let mut all = self.watchers.all.borrow_mut();
         if all.len() == all.capacity() {

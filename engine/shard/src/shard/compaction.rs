@@ -87,7 +87,7 @@ impl ToCompact {
 /// Starts the compaction task of each directory.
 pub(super) fn start(shard: &Rc<Shard>) {
     let turns = MemoryBudget::new(1, usize::MAX);
-    for directory in shard.online_directories() {
+    for directory in shard.directories().online() {
         let compacting = compact_logs(Rc::clone(shard), Rc::clone(directory), turns.clone());
         tasks::background(named(Work::Compaction, compacting));
     }
@@ -107,7 +107,7 @@ async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryB
             let memory = key_memory(&shard);
             let activity = Work::Compaction.on(partition.id());
             let release_turn = async {
-                shard.until_stalled(&directory).await;
+                shard.directories().until_stalled(&directory).await;
                 drop(turn);
                 pending().await
             };

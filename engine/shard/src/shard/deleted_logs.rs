@@ -84,7 +84,7 @@ impl Shard {
 
     /// Removes the directories of these partitions in the background, unless they are in use.
     pub(super) fn remove_unopened(self: &Rc<Self>, logs: &[LogId]) {
-        for directory in self.online_directories() {
+        for directory in self.directories().online() {
             let mut queues = self.deleted_logs.queues.borrow_mut();
             let queue = Rc::clone(queues.entry(directory.index()).or_default());
             queue.waiting.borrow_mut().extend(logs);

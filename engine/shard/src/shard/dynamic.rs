@@ -98,7 +98,7 @@ impl Shard {
         let configured = self.config().producer_id_expiration.0.as_millis();
         let configured = i64::try_from(configured).unwrap_or(i64::MAX);
         let ms = dynamic.and_then(|ms| ms.parse().ok()).unwrap_or(configured);
-        self.storage().set_producer_expiration_ms(ms);
+        self.directories().storage().set_producer_expiration_ms(ms);
     }
 
     /// Applies the limit on native connections. Kafka connections are checked against the current

@@ -202,7 +202,7 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
         .await;
     created.map_err(|error| error.to_string())?;
     // A journal below the mount point of a missing disk would never be read.
-    let mounted = shard.check_mounted(directory).await;
+    let mounted = shard.directories().check_mounted(directory).await;
     mounted.map_err(|rejection| rejection.message)
 }
 
@@ -289,7 +289,8 @@ impl Shard {
             return true;
         }
         if self
-            .directory_of(log)
+            .directories()
+            .of(log)
             .is_some_and(|it| it.index() != directory.index())
         {
             directory.storage().forget_moved_log(log);
@@ -330,7 +331,8 @@ impl Shard {
     /// Returns the number of equal shares into which the memory for held batches is divided.
     fn journal_shares(&self) -> usize {
         let holding = self
-            .online_directories()
+            .directories()
+            .online()
             .filter(|it| it.journaling.held_logs() > 0);
         holding.count().max(1)
     }

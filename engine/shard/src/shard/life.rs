@@ -1,7 +1,7 @@
 //! Shard startup and shutdown.
 
 use std::cell::OnceCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use millrace_config::config::Config;
@@ -19,7 +19,7 @@ use super::budgets::ShardBudgets;
 use super::certificates::LoadedCertificates;
 use super::companions::CompanionLogs;
 use super::deleted_logs::DeletedLogs;
-use super::directories::Directories;
+use super::directories::DirectoriesState;
 use super::dynamic::{self, LiveConfig};
 use super::endpoints::ClientEndpoints;
 use super::exchange::Exchange;
@@ -35,8 +35,8 @@ use super::recovery::scrubber::{self, Scrubber};
 use super::recovery_limiter::RecoveryLimiter;
 use super::services::Services;
 use super::shutdown::ShutdownState;
-use super::stores::Stores;
-use super::tiering::ownership::Ownership;
+use super::tiering::TieringState;
+use super::tiering::stores::Stores;
 use super::{MetadataImage, Shard, compaction, inbox, journal, maintenance};
 use crate::audit::{Audit, AuditFile};
 use crate::join::JoinAll;
@@ -128,7 +128,7 @@ impl Shard {
             config.shard_memory_bytes.as_usize(),
             parts.directories.len(),
         );
-        let directories = Directories::new(
+        let directories = DirectoriesState::new(
             parts.directory_set,
             parts.directories,
             spinner,
@@ -142,7 +142,8 @@ impl Shard {
             peers.learn(&cluster);
             peers
         });
-        let shard = Rc::new(Self {
+        let shard = Rc::new_cyclic(|me| Self {
+            me: Weak::clone(me),
             info: ShardInfo::new(
                 parts.id,
                 parts.shards,
@@ -166,7 +167,6 @@ impl Shard {
             quotas: ShardQuotas::new(parts.accounts),
             controller: parts.controller,
             producer_ids: ProducerIds::default(),
-            ownership: Ownership::default(),
             mesh,
             exchange: parts.exchange,
             lender,
@@ -175,12 +175,11 @@ impl Shard {
             metrics,
             spinner,
             services: parts.services,
-            stores: parts.stores,
+            tiering: TieringState::new(parts.stores),
             peers,
             endpoints: ClientEndpoints::new(parts.certificates),
             shutdown: ShutdownState::default(),
             maintenance: MaintenanceSchedule::default(),
-            uploads: OnceCell::new(),
             moves: super::moves::Moves::default(),
             closed_sizes: super::load::ClosedSizes::default(),
             is_reporting_cordons: false.into(),
@@ -192,8 +191,8 @@ impl Shard {
             pause_timer: super::pause_timer::PauseTimer::default(),
             config: LiveConfig::new(Config::clone(&config)),
         });
-        for directory in shard.directories() {
-            shard.guard_layout(directory);
+        for directory in shard.directories().all() {
+            shard.uploads().guard_layout(directory);
         }
         shard.apply_access_changes();
         shard.learn_quotas();
@@ -215,10 +214,10 @@ impl Shard {
     /// Starts the maintenance tasks.
     pub fn maintain(self: &Rc<Self>) {
         self.announce_all_companions();
-        self.resume_leader_recoveries();
+        self.tiering().resume_leader_recoveries();
         let open = maintenance::keep_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
-        for directory in self.online_directories() {
+        for directory in self.directories().online() {
             let unopened = maintenance::keep_unopened_logs(Rc::clone(self), Rc::clone(directory));
             tasks::background(named(Work::Retention, unopened));
         }
@@ -226,7 +225,7 @@ impl Shard {
             compaction::start(self);
         }
         tasks::background(maintenance::sweep_stalled(Rc::clone(self)));
-        for directory in self.online_directories() {
+        for directory in self.directories().online() {
             tasks::background(journal::create(Rc::clone(self), Rc::clone(directory)));
             tasks::background(journal::destage_remaining_logs(
                 Rc::clone(self),
@@ -238,7 +237,7 @@ impl Shard {
         }
         tasks::background(scrubber::run(Rc::clone(self)));
         self.apply_cordons();
-        self.watch_directories();
+        self.directories().watch();
         if self.task_watch.pauses().has_watchdog {
             tasks::foreground(super::pause_timer::run(Rc::clone(self)));
         }
@@ -303,7 +302,7 @@ impl Shard {
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }
-        for directory in self.directories() {
+        for directory in self.directories().all() {
             self.empty_journal(directory).await;
         }
         let checkpoint = async |partition: Rc<Partition>| {
@@ -314,7 +313,7 @@ impl Shard {
         let open = self.partitions.all_open().into_iter();
         let open = open.filter(|it| !it.directory().is_stalled.get());
         crate::join::all(open.map(&checkpoint), CONCURRENT_CHECKPOINTS).await;
-        for directory in self.online_directories() {
+        for directory in self.directories().online() {
             super::recovery::high_watermarks::store(self, directory).await;
         }
         unwritten

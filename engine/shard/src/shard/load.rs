@@ -100,7 +100,7 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
     let now = millrace_runtime::now();
     for log in logs {
         pace.step().await;
-        let Some(directory) = shard.directory_of(log) else {
+        let Some(directory) = shard.directories().of(log) else {
             continue;
         };
         let is_closed = shard.partitions.open(log).is_none();

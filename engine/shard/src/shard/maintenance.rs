@@ -155,13 +155,17 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
 
 /// Like [`maintain_if_due`], but a stalled disk does not delay the logs on the others.
 async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
-    if !shard.has_several_directories() {
+    if !shard.directories().has_several() {
         return maintain_if_due(shard, partition, is_round).await;
     }
     let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
     let work = Box::pin(async move { maintain_if_due(&owner, &owned, is_round).await });
     if partition.directory().is_stalled.get()
-        || shard.unless_stalled(partition, work).await.is_none()
+        || shard
+            .directories()
+            .unless_stalled(partition, work)
+            .await
+            .is_none()
     {
         let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
         let deadlines = &shard.maintenance.deadlines;
@@ -174,7 +178,7 @@ async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, i
 async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
     let log = partition.log();
     let space = || partition.directory().state().space();
-    shard.start_uploads(partition);
+    shard.uploads().start(partition);
     let deadline = log.next_deadline();
     let was_full = log.lacks_space();
     if is_round || log.is_outgrown() && space().is_some_and(|it| it.usable < it.total / SHORT_PART)
@@ -205,7 +209,7 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
         partition.record_held();
     }
     partition.repair_if_damaged();
-    shard.start_verification(partition);
+    shard.uploads().start_verification(partition);
     shard.maintenance.to_compact.consider(partition);
     let now = clock::timestamp();
     let check = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
@@ -224,11 +228,11 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
 /// Applies retention to one log.
 async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
     let (log, now) = (partition.log(), clock::timestamp());
-    let maintained = match log.settings().tiers() && shard.evicts_early(partition.id()) {
+    let maintained = match log.settings().tiers() && shard.uploads().evicts_early(partition.id()) {
         true => partition.settle_during(log.evict_uploaded(now)).await,
         false => partition.settle_during(log.maintain(now)).await,
     };
-    partition.check_remote_retention();
+    partition.tier().check_remote_retention();
     if maintained.records > 0 {
         let start = partition.log().log_start();
         millrace_log::info!(
@@ -259,10 +263,11 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
     shard.joined().wait().await;
     shard.remove_leftovers(&directory).await;
     let mut known: HashMap<LogId, Closed> = HashMap::default();
-    let pause = UNOPENED_PAUSE * shard.directories().len() as u32;
+    let pause = UNOPENED_PAUSE * shard.directories().all().len() as u32;
     let is_here = |id| {
         shard
-            .directory_of(id)
+            .directories()
+            .of(id)
             .is_none_or(|it| it.index() == directory.index())
     };
     while directory.is_online() {
@@ -286,7 +291,7 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
             let Ok(settings) = shard.metadata.settings(id) else {
                 continue;
             };
-            let evicts_early = settings.tiers() && shard.evicts_early(id);
+            let evicts_early = settings.tiers() && shard.uploads().evicts_early(id);
             let is_known = |closed: &Closed| {
                 clock::timestamp() < closed.due
                     && Rc::ptr_eq(&closed.settings, &settings)
@@ -313,12 +318,12 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
 /// Creates or renews the reserve of a directory, if this broker has a store.
 async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
     if shard.id() == ShardId(0)
-        && shard.bucket().is_some()
+        && shard.tiering().bucket().is_some()
         && directory
             .state()
             .space()
             .is_none_or(|it| it.usable >= SPACE_BACK)
-        && shard.check_mounted(directory).await.is_ok()
+        && shard.directories().check_mounted(directory).await.is_ok()
         && let Err(error) = directory.storage().reserve_for_eviction().await
     {
         millrace_log::debug!(%error, "cannot reserve space for eviction");
@@ -355,9 +360,9 @@ pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
     let Ok(partition) = shard.replica(id).await else {
         return at_last;
     };
-    shard.start_uploads(&partition);
+    shard.uploads().start(&partition);
     maintain(shard, &partition).await;
-    let uploads = shard.uploads_due(&partition);
+    let uploads = shard.uploads().next_due(&partition);
     let has_uploads = uploads.is_some_and(|due| due <= clock::timestamp());
     let due = partition
         .log()

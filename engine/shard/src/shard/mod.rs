@@ -42,7 +42,6 @@ pub mod quotas;
 pub mod recovery;
 mod recovery_limiter;
 mod relay;
-mod remote_reads;
 mod replica_streams;
 mod replicated;
 mod rounds;
@@ -51,13 +50,12 @@ pub mod services;
 mod shutdown;
 mod snapshot;
 mod spare_files;
-pub mod stores;
 pub mod tiering;
 
 use std::cell::{Cell, OnceCell};
 use std::future::Future;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
@@ -82,7 +80,7 @@ use budgets::ShardBudgets;
 use certificates::Certificates;
 use companions::CompanionLogs;
 use deleted_logs::DeletedLogs;
-use directories::Directories;
+use directories::DirectoriesState;
 use dynamic::LiveConfig;
 use endpoints::ClientEndpoints;
 use exchange::Exchange;
@@ -97,10 +95,9 @@ use quotas::ShardQuotas;
 use recovery_limiter::RecoveryLimiter;
 use services::Services;
 use shutdown::ShutdownState;
-use stores::Stores;
-use tiering::ownership::Ownership;
+use tiering::{Tiering, TieringState, Uploads};
 
-pub use directories::DirectoryPlan;
+pub use directories::{Directories, DirectoryPlan};
 pub use dynamic::{bound, controller_settings};
 pub use life::{ShardParts, storage};
 pub use metadata::{
@@ -112,8 +109,10 @@ pub use rounds::Switchboard;
 /// The state that one core owns, shared by all its tasks.
 pub struct Shard {
     info: ShardInfo,
+    /// A reference to itself, for spawned tasks.
+    me: Weak<Self>,
     config: LiveConfig,
-    directories: Directories,
+    directories: DirectoriesState,
     partitions: Partitions,
     companions: CompanionLogs,
     openings: RecoveryLimiter,
@@ -127,7 +126,6 @@ pub struct Shard {
     membership: Membership,
     controller: ControllerClient,
     producer_ids: ProducerIds,
-    ownership: Ownership,
     mesh: Mesh,
     exchange: Rc<Exchange>,
     lender: Lender,
@@ -137,14 +135,12 @@ pub struct Shard {
     /// Keeps the executor awake when an event is expected soon.
     spinner: Spinner,
     services: Services,
-    stores: Stores,
+    tiering: TieringState,
     /// The connections to other brokers. `None` for a standalone broker.
     peers: Option<Peers>,
     endpoints: ClientEndpoints,
     shutdown: ShutdownState,
     maintenance: MaintenanceSchedule,
-    /// Created for the first tiered partition.
-    uploads: OnceCell<tiering::uploads::Uploads>,
     deleted_logs: DeletedLogs,
     candidates: recovery::Candidates,
     scrubber: recovery::scrubber::Scrubber,
@@ -191,6 +187,18 @@ impl Shard {
 
     pub fn metadata(&self) -> &MetadataImage {
         &self.metadata
+    }
+
+    pub fn directories(&self) -> Directories<'_> {
+        Directories::new(self)
+    }
+
+    pub fn tiering(&self) -> Tiering<'_> {
+        Tiering::new(self)
+    }
+
+    pub fn uploads(&self) -> Uploads<'_> {
+        Uploads::new(self)
     }
 
     /// Returns the tracker of suspected and recently fenced brokers.
@@ -398,5 +406,9 @@ impl Shard {
             task.await;
             shard.shutdown.end_session();
         });
+    }
+
+    fn to_rc(&self) -> Rc<Self> {
+        self.me.upgrade().expect("a borrowed shard has an owner")
     }
 }

@@ -59,10 +59,11 @@ impl Shard {
         }
         loop {
             let settings = self.metadata.settings(id)?;
-            let directory = self.directory_of(id);
+            let directory = self.directories().of(id);
             directory.map_or(Ok(()), |it| it.check_online())?;
             let hung = || {
-                self.directory_of(id)
+                self.directories()
+                    .of(id)
                     .filter(|it| it.state().fault() == Some(DiskFault::Hung))
             };
             match self.partitions.find(id) {
@@ -109,7 +110,8 @@ impl Shard {
             bytes += match self.partitions.open(log) {
                 Some(partition) => partition.log().stats().disk_bytes,
                 None => match self
-                    .directory_of(log)
+                    .directories()
+                    .of(log)
                     .filter(|it| it.is_online() && !it.is_stalled.get())
                 {
                     Some(directory) => directory.storage().closed_log_bytes(log).await?,
@@ -124,7 +126,7 @@ impl Shard {
     #[boxed]
     pub async fn remote_bytes(&self, id: LogId) -> u64 {
         let is_tiered = || self.metadata.settings(id).is_ok_and(|it| it.tiers());
-        match (self.partitions.open(id), self.directory_of(id)) {
+        match (self.partitions.open(id), self.directories().of(id)) {
             (Some(partition), _) if is_tiered() => partition.log().tier().bytes,
             (None, Some(directory)) if is_tiered() && !directory.is_stalled.get() => directory
                 .storage()
@@ -176,12 +178,12 @@ impl Shard {
         for change in &published.changes {
             match change {
                 Changed::TopicDeleted { id, partitions, .. } => {
-                    self.forget_descriptor(*id);
+                    self.tiering().forget_descriptor(*id);
                     deleted.extend(self.own_logs_of(*id, *partitions, before.companions(*id)));
                 }
                 Changed::TopicConfigs(id) => {
                     self.apply_settings(Some(*id));
-                    self.recover_leaders(*id);
+                    self.tiering().recover_leaders(*id);
                 }
                 Changed::BrokerConfigs(None) => self.apply_settings(None),
                 // Per-broker entries record disk faults.
@@ -258,7 +260,8 @@ impl Shard {
 
     /// Closes the partitions of deleted topics and removes their files.
     pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
-        logs.iter().for_each(|log| self.record_unassigned(*log));
+        logs.iter()
+            .for_each(|log| self.directories().record_unassigned(*log));
         let gone = logs.iter().copied();
         for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
             let activity = Work::RemoveLog.on(partition.id());
@@ -322,11 +325,11 @@ fn of_log(settings: Rc<TopicSettings>, id: LogId) -> Rc<TopicSettings> {
 
 async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
     shard.moves.placement_settled(id).await;
-    let directory = match shard.place(id).await {
+    let directory = match shard.directories().place(id).await {
         Ok(directory) => directory,
         Err(rejection) => return finish_opening(shard, id, Err(rejection)).await,
     };
-    let head = shard.head_for_opening(id).await;
+    let head = shard.uploads().head_for_opening(id).await;
     let turn = shard.openings.turn(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
     let result = Box::pin(recover(&shard, directory, id, settings, head, turn)).await;
@@ -343,7 +346,7 @@ async fn recover(
 ) -> Result<Rc<Partition>, Rejection> {
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
-    shard.check_mounted(&directory).await?;
+    shard.directories().check_mounted(&directory).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
     let is_alone = || {
@@ -362,7 +365,9 @@ async fn recover(
         .storage()
         .open_replica(id, of_log(settings, id), epoch, clock::timestamp(), copies)
         .await;
-    shard.record_opening(id, result.as_ref().err());
+    shard
+        .directories()
+        .record_opening(id, result.as_ref().err());
     match result {
         Ok((log, report)) => {
             let name = partition_name(&shard.metadata.name(id.topic), id);
@@ -371,7 +376,7 @@ async fn recover(
             if log.has_damage() && is_alone() {
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
-            shard.check_mounted(&directory).await?;
+            shard.directories().check_mounted(&directory).await?;
             shard.keep_after_removal(&directory, id).await?;
             if is_alone() && !log.settings().tiers() {
                 Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
@@ -382,11 +387,14 @@ async fn recover(
             }
             // A slow store must not delay the opening of other logs.
             drop(turn);
-            shard.continue_from_store(&partition, head).await?;
+            shard
+                .uploads()
+                .continue_from_store(&partition, head)
+                .await?;
             // Skipped offsets would hide the records that leader recovery finds in the store.
             if is_alone()
-                && partition.comparison() == Comparison::Matches
-                && !shard.must_recover(id)
+                && partition.tier().comparison() == Comparison::Matches
+                && !shard.tiering().must_recover(id)
             {
                 Box::pin(high_watermarks::check_end(
                     &partition.directory(),
@@ -465,7 +473,7 @@ pub(super) async fn remove(shard: Rc<Shard>, partition: Rc<Partition>) {
 /// Removes the files of a closed log unless it is unexplained, and allows it to be opened again.
 async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
     let mut unexplained = None;
-    if let Some(directory) = shard.directory_of(id).filter(|it| it.is_online()) {
+    if let Some(directory) = shard.directories().of(id).filter(|it| it.is_online()) {
         match shard.is_explained(directory, id).await {
             true => remove_files_in(shard, directory, id).await,
             false => unexplained = Some(directory),
@@ -477,7 +485,7 @@ async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
         shard.destage_unexplained(directory, id).await;
     }
     // An interrupted move leaves a second copy.
-    if shard.has_several_directories() || unexplained.is_some() {
+    if shard.directories().has_several() || unexplained.is_some() {
         shard.remove_unopened(&[id]);
     }
 }

@@ -90,7 +90,7 @@ impl Shard {
                 let shard = shard.clone();
                 move |log| {
                     if let Some(shard) = shard.upgrade() {
-                        shard.withdraw(log);
+                        shard.directories().withdraw(log);
                     }
                 }
             }),
@@ -123,7 +123,7 @@ impl Shard {
         let broker_statuses = image::broker_statuses(&cluster, partition.id(), state);
         partition.set_companions(cluster.companions(partition.id().topic));
         self.candidates.assign(self.broker(), partition, state);
-        if self.must_recover(partition.id()) {
+        if self.tiering().must_recover(partition.id()) {
             // The leadership begins with the change that clears the mark.
             let mut state = state.clone();
             state.leader = None;
@@ -171,7 +171,7 @@ impl Shard {
             self.assign(&partition);
             self.keep_open_log(partition);
         }
-        self.record_unassigned(log);
+        self.directories().record_unassigned(log);
         match self.metadata.is_held(log) {
             true => self.open_if_replicated(log),
             // Most changes concern partitions that this broker never had.
@@ -216,7 +216,7 @@ impl Shard {
     /// Opens a partition if it is replicated or needs leader recovery. A failed opening is retried
     /// after a delay.
     pub(super) fn open_if_replicated(self: &Rc<Self>, log: LogId) {
-        self.recover_leader(log);
+        self.tiering().recover_leader(log);
         let is_replicated = {
             let cluster = self.metadata.cluster();
             let partition = cluster.partition_of(log);

@@ -179,7 +179,7 @@ impl Shard {
     }
 
     fn gather_memory(&self) {
-        let storage = self.storage().stats();
+        let storage = self.directories().storage().stats();
         let budget = self.budget();
         self.metrics
             .set(Gauge::TailBytes, storage.tail_bytes as u64);

@@ -19,7 +19,8 @@ pub(super) fn release_all(shard: &Rc<Shard>) {
 
 async fn release(shard: Rc<Shard>) {
     if shard
-        .online_directories()
+        .directories()
+        .online()
         .all(|it| it.storage().stats().recycled_bytes == 0)
     {
         return;

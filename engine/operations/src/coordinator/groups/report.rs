@@ -114,7 +114,9 @@ async fn groups_here(shard: &Rc<Shard>) -> LocalGroups {
         // The metrics must be available when a disk hangs, even if some groups are missing.
         or(
             collecting,
-            shard.until_stalled(&coordinator.partition().directory()),
+            shard
+                .directories()
+                .until_stalled(&coordinator.partition().directory()),
         )
         .await;
     }
@@ -216,8 +218,8 @@ fn local_ends(shard: &Rc<Shard>, logs: Vec<LogId>) -> Vec<(LogId, Offset)> {
         match shard.open_partition(log) {
             Some(partition) => {
                 // Without readers, only this advances a read-only partition, for the next scrape.
-                partition.poll_source();
-                if partition.knows_offsets().unwrap_or(false) {
+                partition.remote().poll_source();
+                if partition.remote().knows_offsets().unwrap_or(false) {
                     ends.push((log, partition.high_watermark()));
                 }
             }

@@ -127,14 +127,16 @@ impl<'a> Cursor<'a> {
             if self.is_stalled && self.partition.directory().is_stalled() {
                 or(
                     changed,
-                    self.shard.until_responsive(&self.partition.directory()),
+                    self.shard
+                        .directories()
+                        .until_responsive(&self.partition.directory()),
                 )
                 .await;
                 continue;
             }
-            self.partition.poll_source();
+            self.partition.remote().poll_source();
             // Waiting here keeps a slow store from holding the memory of a send.
-            let location = self.partition.prepare_read(self.position);
+            let location = self.partition.remote().prepare_read(self.position);
             if location.map_err(|error| failed(self.partition, &error))? == RecordLocation::Loading
             {
                 changed.await;
@@ -173,7 +175,7 @@ impl<'a> Cursor<'a> {
         let read = if may_stall(shard, partition, self.position) {
             let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
             let reading = Box::pin(async move { request.run(&owner, &owned).await });
-            shard.unless_stalled(partition, reading).await
+            shard.directories().unless_stalled(partition, reading).await
         } else {
             Some(request.run(shard, partition).await)
         };
@@ -244,7 +246,8 @@ impl ReadRequest {
                 try_read(shard, partition, range, self.limit, self.source).await?
             else {
                 partition
-                    .remote_changed()
+                    .remote()
+                    .changed()
                     .await
                     .map_err(|error| error.code())?;
                 continue;

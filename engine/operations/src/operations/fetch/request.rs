@@ -150,6 +150,7 @@ async fn portion(
 ) -> Result<Portion, ErrorCode> {
     let offset = requested.offset.ok_or(ErrorCode::OffsetOutOfRange)?;
     if !partition
+        .remote()
         .knows_offsets()
         .map_err(|error| failed(partition, &error))?
     {
@@ -186,6 +187,7 @@ async fn portion(
         at => at.unwrap_or(offset),
     };
     if partition
+        .remote()
         .prepare_read(offset)
         .map_err(|error| failed(partition, &error))?
         == RecordLocation::Loading
@@ -214,7 +216,7 @@ async fn frames_unless_stalled(
     offset: Offset,
     requested: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
-    if !shard.has_several_directories() || partition.log().is_in_tail(offset) {
+    if !shard.directories().has_several() || partition.log().is_in_tail(offset) {
         return frames(shard, partition, offset, requested).await;
     }
     // The request may also have partitions on healthy disks.
@@ -224,7 +226,7 @@ async fn frames_unless_stalled(
         ..requested
     };
     let reading = Box::pin(async move { frames(&owner, &owned, offset, requested).await });
-    let read = shard.unless_stalled(partition, reading).await;
+    let read = shard.directories().unless_stalled(partition, reading).await;
     read.unwrap_or(Ok(Portion::Loading))
 }
 

@@ -247,7 +247,8 @@ impl<'a> FetchState<'a> {
     fn deadline(&self) -> Instant {
         match self.loading > 0 && self.held == 0 {
             true => {
-                self.context.received_at + self.shard.tier_settings().fetch_max_wait.min(MAX_WAIT)
+                self.context.received_at
+                    + self.shard.tiering().settings().fetch_max_wait.min(MAX_WAIT)
             }
             false => self.until,
         }

@@ -191,7 +191,7 @@ impl RemoteLog {
 
     fn request_repair(&self, repair: StoreRepair) {
         if let Ok(partition) = self.partition() {
-            partition.request_store_repair(repair);
+            partition.tier().request_store_repair(repair);
         }
     }
 

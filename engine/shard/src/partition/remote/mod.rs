@@ -2,7 +2,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `reader` | the partition's read methods, which choose the tier |
+//! | `reader` | serves reads from the cached ranges |
 //! | `search` | lookups by timestamp |
 //! | `source` | polls the head of a read-only partition |
 //! | `demand` | loads that a reader waits for, and their retries |
@@ -157,14 +157,24 @@ pub(super) struct RemoteLog {
     changed: Notify,
 }
 
-impl Partition {
+/// Reads a partition's records from its object store. [`Partition::remote`] returns it.
+#[derive(Clone, Copy)]
+pub struct RemoteReader<'a> {
+    partition: &'a Partition,
+}
+
+impl<'a> RemoteReader<'a> {
+    pub(super) fn new(partition: &'a Partition) -> Self {
+        Self { partition }
+    }
+
     /// Returns the state of remote reads, and marks it as used.
-    fn remote(&self) -> &Rc<RemoteLog> {
-        let remote = self.remote.get_or_init(|| {
+    fn state(self) -> &'a Rc<RemoteLog> {
+        let remote = self.partition.remote.get_or_init(|| {
             Rc::new(RemoteLog {
-                id: self.id,
-                partition: Weak::clone(&self.me),
-                shard: Rc::clone(&self.context.remote),
+                id: self.partition.id,
+                partition: Weak::clone(&self.partition.me),
+                shard: Rc::clone(&self.partition.context.remote),
                 catalog: Catalog::default(),
                 ranges: RefCell::default(),
                 demands: RefCell::default(),
@@ -174,7 +184,7 @@ impl Partition {
             })
         });
         if remote.used.replace(Some(millrace_runtime::now())).is_none() {
-            remote.shard.memory.register(remote, &self.log);
+            remote.shard.memory.register(remote, &self.partition.log);
         }
         remote
     }

@@ -1,17 +1,15 @@
-//! Reads a partition from the tier that has the offset.
+//! Serves remote records from the cache, and starts the loads of those that are missing.
 
 use std::ops::Range;
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use millrace_macros::boxed;
 use millrace_model::Offset;
 use millrace_storage::{AbortedTransaction, ReadError};
 
 use super::range::MIN_RANGE;
-use super::{CachedRange, RemoteLog};
+use super::{CachedRange, RemoteLog, RemoteReader};
 use crate::pages::Run;
-use crate::partition::Partition;
 
 /// The expected pattern of reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,40 +46,18 @@ impl LogRead {
     }
 }
 
-impl Partition {
-    /// Returns the first offset that is served from the disk.
-    pub fn local_start(&self) -> Offset {
-        let (stored, stale) = (self.log.local_start(), self.log.stale_end());
-        self.source_end().unwrap_or_else(|| {
-            // The disk may have the only copy of the records that compaction has replaced.
-            match stored < stale && !self.is_eviction_stopped() {
-                true => stale,
-                false => stored,
-            }
-        })
-    }
-
-    /// Returns whether `offset` is in the log and must be read from the store.
-    pub fn is_remote(&self, offset: Offset) -> bool {
-        offset < self.local_start() && offset >= self.log_start()
-    }
-
-    /// Returns whether a read at `offset` must use [`Self::try_read_remote`].
-    pub fn reads_remotely(&self, offset: Offset) -> bool {
-        self.is_read_only() || self.is_remote(offset)
-    }
-
+impl RemoteReader<'_> {
     /// Records a consumer's position, and starts to load the records there if they are remote.
     ///
     /// # Errors
     /// The store cannot be read at this offset.
-    pub fn prepare_read(&self, from: Offset) -> Result<RecordLocation, ReadError> {
-        if let Some(remote) = self.remote.get() {
+    pub fn prepare_read(self, from: Offset) -> Result<RecordLocation, ReadError> {
+        if let Some(remote) = self.partition.remote.get() {
             remote.pass_ranges_before(from);
         }
-        match self.is_remote(from)
+        match self.partition.is_remote(from)
             && self
-                .remote()
+                .state()
                 .find(from, MIN_RANGE, Access::Sequential)?
                 .is_none()
         {
@@ -91,59 +67,34 @@ impl Partition {
     }
 
     /// Like [`Self::prepare_read`], but starts no load. An error counts as the end of the load.
-    pub fn is_loading(&self, from: Offset) -> bool {
-        self.remote.get().is_some_and(|remote| {
+    pub fn is_loading(self, from: Offset) -> bool {
+        self.partition.remote.get().is_some_and(|remote| {
             remote.pass_ranges_before(from);
-            self.is_remote(from)
+            self.partition.is_remote(from)
                 && remote.current(from).is_none()
                 && remote.renew_demand(from).unwrap_or(false)
         })
-    }
-
-    /// Reads at least one frame and otherwise at most `max_bytes`, waiting for the store if necessary.
-    ///
-    /// # Errors
-    /// The offset is out of range, or the disk or the store cannot be read there.
-    #[boxed]
-    pub async fn read(
-        &self,
-        range: Range<Offset>,
-        max_bytes: usize,
-        access: Access,
-    ) -> Result<LogRead, ReadError> {
-        loop {
-            if !self.reads_remotely(range.start) {
-                match Box::pin(self.log.read(range.start, max_bytes, range.end)).await {
-                    Err(ReadError::Evicted { .. }) => {}
-                    runs => return runs.map(LogRead::local),
-                }
-            }
-            match self.try_read_remote(range.clone(), max_bytes, access)? {
-                Some(read) => return Ok(read),
-                None => self.remote_changed().await?,
-            }
-        }
     }
 
     /// Reads remote frames from the cache. Returns `None` while they are being loaded.
     ///
     /// # Errors
     /// The offset is below the log start offset, or the store cannot be read there.
-    pub fn try_read_remote(
-        &self,
+    pub fn try_read(
+        self,
         range: Range<Offset>,
         max_bytes: usize,
         access: Access,
     ) -> Result<Option<LogRead>, ReadError> {
-        let (from, start) = (range.start, self.log_start());
+        let (from, start) = (range.start, self.partition.log_start());
         if from < start {
             return Err(ReadError::OutOfRange {
                 offset: from,
                 start,
-                end: self.log_end(),
+                end: self.partition.log_end(),
             });
         }
-        let (remote, end) = (self.remote(), range.end.min(self.local_start()));
+        let (remote, end) = (self.state(), range.end.min(self.partition.local_start()));
         if from >= end {
             return Ok(Some(LogRead::default()));
         }
@@ -158,10 +109,16 @@ impl Partition {
                 .contents
                 .get()
                 .expect("a current range is loaded");
-            let mut more = self.log.select_frames(&contents.blocks, next..end, room);
+            let mut more = self
+                .partition
+                .log
+                .select_frames(&contents.blocks, next..end, room);
             if more.is_empty() && runs.is_empty() {
                 // Compaction has merged frames across the local start offset.
-                more = self.log.select_frames(&contents.blocks, range.clone(), 0);
+                more = self
+                    .partition
+                    .log
+                    .select_frames(&contents.blocks, range.clone(), 0);
             }
             let len: usize = more.iter().map(|run| run.range.len()).sum();
             let Some(last) = more.last().filter(|_| runs.is_empty() || len <= room) else {
@@ -191,41 +148,21 @@ impl Partition {
         }))
     }
 
-    /// Returns the aborted transactions of a read, or `None` if its frames have been evicted since
-    /// and must be read again.
-    ///
-    /// # Errors
-    /// The local index cannot be read.
-    pub async fn aborted_in(
-        &self,
-        read: &LogRead,
-    ) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
-        let (None, Some(first), Some(last)) =
-            (&read.remote_aborted, read.runs.first(), read.runs.last())
-        else {
-            return Ok(Some(read.remote_aborted.clone().unwrap_or_default()));
-        };
-        match self.log.aborted_transactions(first.base..last.next).await {
-            Err(ReadError::Evicted { .. }) => Ok(None),
-            aborted => aborted.map(Some),
-        }
-    }
-
     /// Waits until a reader of remote records should try again.
     ///
     /// # Errors
     /// The partition is closed.
-    pub async fn remote_changed(&self) -> Result<(), ReadError> {
-        let changed = self.remote().changed.notified();
+    pub async fn changed(self) -> Result<(), ReadError> {
+        let changed = self.state().changed.notified();
         self.unless_closed(changed).await
     }
 
     pub(super) async fn unless_closed<T>(
-        &self,
+        self,
         work: impl Future<Output = T>,
     ) -> Result<T, ReadError> {
         let closed = async {
-            self.ended().await;
+            self.partition.ended().await;
             Err(ReadError::Remote("the partition is closed".to_owned()))
         };
         or(closed, async { Ok(work.await) }).await

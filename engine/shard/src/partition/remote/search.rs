@@ -1,5 +1,6 @@
-//! Lookups by timestamp over both tiers. A remote lookup reads the head, a page, an index and a block.
+//! Lookups by timestamp in the store. A lookup reads the head, a page, an index and a block.
 
+use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -11,7 +12,7 @@ use millrace_storage::ReadError;
 use millrace_tier::{Entry, Seek, TierError};
 
 use super::demand::Failures;
-use super::{Access, RemoteLog};
+use super::{Access, RemoteLog, RemoteReader};
 use crate::pages::Run;
 use crate::partition::Partition;
 use crate::tasks;
@@ -29,63 +30,47 @@ struct Candidate {
     is_precise: bool,
 }
 
-impl Partition {
-    /// Returns the offset and timestamp of the first record with a timestamp of at least `time`.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn find_timestamp(
-        &self,
+impl RemoteReader<'_> {
+    /// Searches the first block of `offsets` that may contain `time`. Returns the record, or the
+    /// offset at which the search continues.
+    pub(in crate::partition) async fn search(
+        self,
         time: Timestamp,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        self.find_timestamp_within(time, 0).await
-    }
-
-    /// Like [`Self::find_timestamp`], but saves requests if a remote record that is less than
-    /// `tolerance_ms` too old will do. The returned timestamp is then `time`.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn find_timestamp_within(
-        &self,
-        time: Timestamp,
+        offsets: Range<Offset>,
         tolerance_ms: i64,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let mut from = Offset::ZERO;
-        loop {
-            from = from.max(self.log_start());
-            let end = self.local_start();
-            if from >= end || time > self.remote_max_timestamp() {
-                match Box::pin(self.log.find_timestamp(time)).await {
-                    Err(ReadError::Evicted { .. }) => continue,
-                    found => return found,
-                }
-            }
-            let lookup = async |log: &RemoteLog| log.candidate(time, from, end, tolerance_ms).await;
-            let Some(candidate) = Box::pin(self.look_up(lookup))
-                .await?
-                .filter(|it| it.base < end)
-            else {
-                from = end;
-                continue;
-            };
-            from = from.max(candidate.base).max(self.log_start());
-            if candidate.is_precise {
-                return Ok(Some((from, time)));
-            }
-            let runs = Box::pin(self.read_for_search(from)).await?;
-            if let Some(found) = self.log.find_timestamp_in(&runs, time, from) {
-                return Ok(Some(found));
-            }
-            from = runs.last().map_or(from, |run| run.next);
+    ) -> Result<ControlFlow<(Offset, Timestamp), Offset>, ReadError> {
+        let (from, end) = (offsets.start, offsets.end);
+        let lookup = async |log: &RemoteLog| log.candidate(time, from, end, tolerance_ms).await;
+        let candidate = Box::pin(self.look_up(lookup)).await?;
+        let Some(candidate) = candidate.filter(|it| it.base < end) else {
+            return Ok(ControlFlow::Continue(end));
+        };
+        let from = from.max(candidate.base).max(self.partition.log_start());
+        if candidate.is_precise {
+            return Ok(ControlFlow::Break((from, time)));
         }
+        let runs = Box::pin(self.read_for_search(from)).await?;
+        let found = self.partition.log.find_timestamp_in(&runs, time, from);
+        let next = runs.last().map_or(from, |run| run.next);
+        Ok(found.map_or(ControlFlow::Continue(next), ControlFlow::Break))
     }
 
-    /// Returns the largest timestamp in both tiers. Its record may not be readable.
-    pub fn max_timestamp(&self) -> Timestamp {
-        self.log.max_timestamp().max(self.remote_max_timestamp())
+    /// Returns the start of the block that contains `offset`, or `None` if the record has expired.
+    pub(in crate::partition) async fn block_start(
+        self,
+        offset: Offset,
+    ) -> Result<Option<Offset>, ReadError> {
+        let lookup = async |log: &RemoteLog| {
+            let head = log.head(offset.plus(1)).await?;
+            if offset < self.partition.log_start() {
+                return Ok(None);
+            }
+            let index = log.index(log.object_at(&head, offset).await?).await?;
+            Ok(index
+                .span(Seek::Offset(offset), 0)
+                .map(|it| it.offsets.start.max(self.partition.log_start())))
+        };
+        Box::pin(self.look_up(lookup)).await
     }
 
     /// Returns the largest timestamp of the remote batches from the log start offset on.
@@ -93,8 +78,8 @@ impl Partition {
     /// # Errors
     /// The store cannot be read.
     #[boxed]
-    pub async fn largest_remote_timestamp(&self) -> Result<Timestamp, ReadError> {
-        let (mut from, end) = (self.log_start(), self.local_start());
+    pub async fn largest_timestamp(&self) -> Result<Timestamp, ReadError> {
+        let (mut from, end) = (self.partition.log_start(), self.partition.local_start());
         if from >= end {
             return Ok(Timestamp::NONE);
         }
@@ -110,51 +95,30 @@ impl Partition {
             from = runs
                 .last()
                 .map_or(from.plus(1), |run| run.next)
-                .max(self.log_start());
+                .max(self.partition.log_start());
         }
         Ok(largest)
-    }
-
-    /// Returns the start of the block that contains the record before `end`, or `None` at the log
-    /// start offset.
-    ///
-    /// # Errors
-    /// The disk or the store cannot be read.
-    #[boxed]
-    pub async fn block_start_before(&self, end: Offset) -> Result<Option<Offset>, ReadError> {
-        let Some(last) = end.0.checked_sub(1).map(Offset) else {
-            return Ok(None);
-        };
-        if !self.reads_remotely(last) {
-            match self.log.block_before(end).await {
-                Err(ReadError::Evicted { .. }) => {}
-                block => return Ok(block?.map(|it| it.base)),
-            }
-        }
-        let lookup = async |log: &RemoteLog| {
-            let head = log.head(end).await?;
-            if last < self.log_start() {
-                return Ok(None);
-            }
-            let index = log.index(log.object_at(&head, last).await?).await?;
-            Ok(index
-                .span(Seek::Offset(last), 0)
-                .map(|it| it.offsets.start.max(self.log_start())))
-        };
-        Box::pin(self.look_up(lookup)).await
     }
 
     /// Returns the timestamp of a remote record, if it is known by `deadline`. The result is
     /// remembered, so monitoring the lag of a stopped group causes no further requests.
     #[boxed]
-    pub async fn remote_time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
-        let known = || self.remote.get()?.lag_times.borrow().get(&offset).copied();
+    pub async fn time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
+        let known = || {
+            self.partition
+                .remote
+                .get()?
+                .lag_times
+                .borrow()
+                .get(&offset)
+                .copied()
+        };
         if known().is_none() {
-            self.me.upgrade()?.start_time_lookup(offset);
+            start_time_lookup(self.partition.me.upgrade()?, offset);
         }
         let found = async {
             while known()?.is_none() {
-                self.remote_changed().await.ok()?;
+                self.changed().await.ok()?;
             }
             known()?
         };
@@ -165,55 +129,36 @@ impl Partition {
         or(found, late).await
     }
 
-    fn start_time_lookup(self: Rc<Self>, offset: Offset) {
-        let remote = Rc::clone(self.remote());
-        {
-            let mut times = remote.lag_times.borrow_mut();
-            if times.len() >= MAX_LAG_TIMES {
-                times.retain(|_, time| time.is_none());
-            }
-            if times.len() >= MAX_LAG_TIMES {
-                return;
-            }
-            times.insert(offset, None);
-        }
-        tasks::catch_up_detached(async move {
-            let read = self.read(offset..Offset(u64::MAX), 0, Access::Random).await;
-            match read.ok().and_then(|read| time_of(&read.runs, offset)) {
-                Some(time) => remote.lag_times.borrow_mut().insert(offset, Some(time)),
-                None => remote.lag_times.borrow_mut().remove(&offset),
-            };
-            remote.changed.notify();
-        });
-    }
-
-    fn remote_max_timestamp(&self) -> Timestamp {
-        match &self.source {
-            _ if self.local_start() <= self.log_start() => Timestamp::NONE,
+    pub(in crate::partition) fn max_timestamp(self) -> Timestamp {
+        match &self.partition.source {
+            _ if self.partition.local_start() <= self.partition.log_start() => Timestamp::NONE,
             Some(source) => source.max_timestamp(),
-            None => self.log.tier().newest,
+            None => self.partition.log.tier().newest,
         }
     }
 
     /// Returns no frames if retention has passed `from`.
-    async fn read_for_search(&self, from: Offset) -> Result<Vec<Run>, ReadError> {
+    async fn read_for_search(self, from: Offset) -> Result<Vec<Run>, ReadError> {
         match self
+            .partition
             .read(from..Offset(u64::MAX), SEARCH_READ_LEN, Access::Random)
             .await
         {
-            Err(ReadError::OutOfRange { .. }) if from < self.log_start() => Ok(Vec::new()),
+            Err(ReadError::OutOfRange { .. }) if from < self.partition.log_start() => {
+                Ok(Vec::new())
+            }
             read => Ok(read?.runs),
         }
     }
 
     /// Repeats a lookup in the catalog until it succeeds or its error must be reported.
     async fn look_up<T>(
-        &self,
+        self,
         lookup: impl AsyncFn(&RemoteLog) -> Result<T, TierError>,
     ) -> Result<T, ReadError> {
         let failures = Failures::default();
         loop {
-            let (remote, started_at) = (self.remote(), now());
+            let (remote, started_at) = (self.state(), now());
             let pause = match self.unless_closed(lookup(remote)).await? {
                 Ok(found) => return Ok(found),
                 Err(error) => failures.add(remote, error, started_at),
@@ -287,6 +232,30 @@ impl RemoteLog {
             entries = self.page(first.id).await?;
         }
     }
+}
+
+fn start_time_lookup(partition: Rc<Partition>, offset: Offset) {
+    let remote = Rc::clone(partition.remote().state());
+    {
+        let mut times = remote.lag_times.borrow_mut();
+        if times.len() >= MAX_LAG_TIMES {
+            times.retain(|_, time| time.is_none());
+        }
+        if times.len() >= MAX_LAG_TIMES {
+            return;
+        }
+        times.insert(offset, None);
+    }
+    tasks::catch_up_detached(async move {
+        let read = partition
+            .read(offset..Offset(u64::MAX), 0, Access::Random)
+            .await;
+        match read.ok().and_then(|read| time_of(&read.runs, offset)) {
+            Some(time) => remote.lag_times.borrow_mut().insert(offset, Some(time)),
+            None => remote.lag_times.borrow_mut().remove(&offset),
+        };
+        remote.changed.notify();
+    });
 }
 
 /// Returns the timestamp of the record at `offset`, from the header of the first batch of `runs`.

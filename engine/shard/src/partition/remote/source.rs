@@ -16,8 +16,7 @@ use millrace_storage::ReadError;
 use millrace_tier::{Head, Priority, TierError, keys};
 
 use super::demand::{ABANDONED, Failure, Failures};
-use super::{RemoteLog, unavailable};
-use crate::partition::Partition;
+use super::{RemoteLog, RemoteReader, unavailable};
 use crate::tasks;
 
 #[derive(Default)]
@@ -89,24 +88,14 @@ impl Source {
     }
 }
 
-impl Partition {
-    /// Returns whether the records come from another cluster's store.
-    pub fn is_read_only(&self) -> bool {
-        self.source.is_some()
-    }
-
-    /// Returns the log end offset that clients see.
-    pub fn log_end(&self) -> Offset {
-        self.source_end().unwrap_or_else(|| self.log.accepted_end())
-    }
-
+impl RemoteReader<'_> {
     /// Returns whether the offsets are known, which they are unless a read-only partition still
     /// waits for its first head.
     ///
     /// # Errors
     /// That head cannot be read.
-    pub fn knows_offsets(&self) -> Result<bool, ReadError> {
-        match &self.source {
+    pub fn knows_offsets(self) -> Result<bool, ReadError> {
+        match &self.partition.source {
             Some(source) if source.end().is_none() => source.failures.check().map(|()| false),
             _ => Ok(true),
         }
@@ -119,22 +108,23 @@ impl Partition {
     /// The first head cannot be read.
     #[boxed]
     pub async fn refresh_offsets(&self) -> Result<(), ReadError> {
-        while let Some(source) = &self.source {
+        while let Some(source) = &self.partition.source {
             self.poll_source();
             let is_awaited =
                 source.state.get() == PollState::Requesting && source.failures.get().is_none();
             if !is_awaited && self.knows_offsets()? {
                 break;
             }
-            Box::pin(self.remote_changed()).await?;
+            Box::pin(self.changed()).await?;
         }
         Ok(())
     }
 
     /// Starts a poll if the partition is read-only and one is due.
     #[inline]
-    pub fn poll_source(&self) {
+    pub fn poll_source(self) {
         if let Some(source) = self
+            .partition
             .source
             .as_ref()
             .filter(|it| it.state.get() == PollState::Idle)
@@ -143,11 +133,7 @@ impl Partition {
         }
     }
 
-    pub(in crate::partition) fn source_end(&self) -> Option<Offset> {
-        self.source.as_ref().map(|it| it.summary().end)
-    }
-
-    fn start_poll(&self, source: &Source) {
+    fn start_poll(self, source: &Source) {
         source.state.set(PollState::Requesting);
         if source
             .polled
@@ -156,7 +142,7 @@ impl Partition {
         {
             source.failures.clear();
         }
-        tasks::catch_up_detached(Rc::clone(self.remote()).poll());
+        tasks::catch_up_detached(Rc::clone(self.state()).poll());
     }
 }
 

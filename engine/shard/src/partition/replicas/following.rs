@@ -250,10 +250,14 @@ impl<I: Incoming> Reader<'_, I> {
             .first_chunk()
             .ok_or("the leader sent an invalid tier state")?;
         if let Some((partition, _)) = self.puller.in_session(log, session) {
-            partition.hold_evictions(bytes.get(TierState::LEN) == Some(&1));
-            partition.record_tier(TierState::decode(tier));
+            partition
+                .tier()
+                .hold_evictions(bytes.get(TierState::LEN) == Some(&1));
+            partition.tier().record_head(TierState::decode(tier));
             // The leader may not have compared this head with the store.
-            partition.set_comparison(crate::partition::Comparison::Pending);
+            partition
+                .tier()
+                .set_comparison(crate::partition::Comparison::Pending);
         }
         Ok(())
     }
@@ -297,7 +301,10 @@ impl<I: Incoming> Reader<'_, I> {
         let Some((partition, session)) = self.puller.in_session(log, session) else {
             return Ok(());
         };
-        if !partition.accepts_within(&self.context.budget) {
+        if !partition
+            .directory()
+            .accepts_within(&partition.log, &self.context.budget)
+        {
             reject(&partition, session, memory);
             return Ok(());
         }

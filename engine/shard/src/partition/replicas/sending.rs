@@ -500,7 +500,7 @@ impl FollowerStream {
     ) -> Option<(LeaderBody, Option<Bytes>)> {
         let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
         match partition.filter(|it| it.serves(self.follower, self, session)) {
-            Some(partition) if partition.has_remote_tier() => {
+            Some(partition) if partition.tier().has_remote_tier() => {
                 self.restart_tiered(partition, session);
                 None
             }

@@ -104,7 +104,7 @@ impl Partition {
             self.memory.release_all();
             millrace_log::info!(partition = self.name(), %local_end, end = %tier.end, "the log continues at the end of the remote tier");
         }
-        self.record_tier(tier);
+        self.tier().record_head(tier);
         if tier.has_records() {
             self.log.begin_epoch(epoch)?;
             self.end_uploaded_transactions(epoch, bucket).await?;

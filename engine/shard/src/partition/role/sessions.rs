@@ -39,11 +39,11 @@ impl Partition {
             false => self.log.compacted_end(),
         };
         self.input(Input::Leader(LeaderInput::CompactedEnd(compacted_end)));
-        if self.needs_restart(from, position) {
+        if self.tier().needs_restart(from, position) {
             self.input(Input::Leader(LeaderInput::Restart(from, session)));
         }
         self.handle_input(Input::FromFollower { from, message });
-        self.send_tier(from, session, stream);
+        self.tier().send_state(from, session, stream);
         self.bound_cleanup();
     }
 

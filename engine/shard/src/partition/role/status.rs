@@ -187,4 +187,9 @@ impl Partition {
         let replica = self.role.replica.borrow();
         replica.as_ref()?.as_leader()?.expansion(self.now())
     }
+
+    /// Returns whether this broker leads after an unclean election.
+    pub(crate) fn is_unclean_leader(&self) -> bool {
+        self.is_leader() && self.role.unclean_epoch.get() == self.leads_in()
+    }
 }

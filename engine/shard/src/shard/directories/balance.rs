@@ -9,6 +9,7 @@ use millrace_macros::boxed;
 use millrace_model::LogId;
 use millrace_replication::cluster::balancer::DirectoryMove;
 
+use super::Directories;
 use crate::shard::Shard;
 use crate::shard::pace::offload;
 
@@ -45,7 +46,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// Returns whether a move is in progress afterwards.
 async fn step(shard: &Rc<Shard>) -> bool {
-    match shard.directory_plan().await {
+    match shard.directories().plan().await {
         DirectoryPlan::Balanced => false,
         DirectoryPlan::Moving => true,
         DirectoryPlan::Next(DirectoryMove { log, target, .. }) => {
@@ -59,15 +60,16 @@ async fn step(shard: &Rc<Shard>) -> bool {
     }
 }
 
-impl Shard {
+impl Directories<'_> {
     /// Plans the next move. It skips pinned topics, reassignments and replicas whose move has failed.
     #[boxed]
-    pub async fn directory_plan(self: &Rc<Self>) -> DirectoryPlan {
-        let cluster = self.metadata.cluster().clone();
-        if self.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {
+    pub async fn plan(&self) -> DirectoryPlan {
+        let cluster = self.shard.metadata.cluster().clone();
+        if self.shard.directory_loads().len() < 2 || cluster.throttled_topics().next().is_some() {
             return DirectoryPlan::Balanced;
         }
-        let statuses = self.on_all(async |it: Rc<Shard>| it.move_statuses()).await;
+        let shard = self.shard.to_rc();
+        let statuses = shard.on_all(async |it: Rc<Shard>| it.move_statuses()).await;
         let mut failed = BTreeSet::new();
         for (log, status) in statuses.into_iter().flatten().flatten() {
             if status.failure.is_none() {
@@ -75,10 +77,10 @@ impl Shard {
             }
             failed.insert(log);
         }
-        let Ok(report) = Rc::clone(self).load_report().await else {
+        let Ok(report) = shard.load_report().await else {
             return DirectoryPlan::Balanced;
         };
-        let broker = self.broker();
+        let broker = self.shard.broker();
         let next = offload(report.replicas.len(), move || {
             let pins: BTreeSet<_> = cluster.pins().collect();
             let is_complete = |log| {

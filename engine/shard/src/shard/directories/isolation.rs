@@ -16,7 +16,7 @@ const STALL: Duration = Duration::from_millis(500);
 
 /// Checks the directories at every tick. Never returns, because shutdown also waits for disks.
 pub(super) async fn watch(shard: Rc<Shard>) {
-    let mut online = shard.directories().to_vec();
+    let mut online = shard.directories().all().to_vec();
     loop {
         for directory in &online {
             measure(&shard, directory);
@@ -62,7 +62,8 @@ fn limit_intake(shard: &Rc<Shard>, directory: &Directory) {
     // If no directory could use the memory, backpressure is better than errors.
     let has_better = || {
         shard
-            .online_directories()
+            .directories()
+            .online()
             .any(|it| it.state().holds_logs() && !is_behind(it))
     };
     if !is_behind(directory) || !has_better() {
@@ -104,14 +105,20 @@ async fn require_handover(shard: Rc<Shard>, directory: Rc<Directory>) {
     }
     let is_stuck = |log| {
         shard
-            .directory_of(log)
+            .directories()
+            .of(log)
             .is_some_and(|it| it.index() == directory.index())
             && shard
                 .metadata
                 .partition(log)
                 .is_ok_and(|it| it.leader == Some(shard.broker()) && it.in_sync.len() > 1)
     };
-    if shard.placed_partitions().await.into_iter().any(is_stuck)
+    if shard
+        .directories()
+        .placed_partitions()
+        .await
+        .into_iter()
+        .any(is_stuck)
         && shard.draining().raised().is_none()
     {
         exit(

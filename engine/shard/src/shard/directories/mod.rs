@@ -42,14 +42,14 @@ pub use balance::DirectoryPlan;
 const TICK: Duration = Duration::from_millis(250);
 
 /// A shard's state for its directories.
-pub(super) struct Directories {
+pub(super) struct DirectoriesState {
     set: Arc<DirectorySet>,
     all: Vec<Rc<Directory>>,
     /// One permit, so that the openings of a shard share writes of the table.
     saving: MemoryBudget,
     /// Partitions whose entries may be obsolete.
     unassigned: RefCell<BTreeSet<LogId>>,
-    /// Logs whose work [`Shard::unless_stalled`] has left running.
+    /// Logs whose work [`Directories::unless_stalled`] has left running.
     detached: RefCell<BTreeSet<LogId>>,
     /// Corrupt logs that have had to give up their eligibility. They stay listed, because a delayed
     /// report may need correcting.
@@ -62,7 +62,7 @@ pub(super) struct Directories {
     allows_eviction_holds: Cell<bool>,
 }
 
-impl Directories {
+impl DirectoriesState {
     /// `full_files` marks the whole broker as full, which only a single directory does.
     pub(super) fn new(
         set: Arc<DirectorySet>,
@@ -94,30 +94,48 @@ impl Directories {
     }
 }
 
-impl Shard {
+/// A shard's data directories, as [`Shard::directories`] returns them.
+#[derive(Clone, Copy)]
+pub struct Directories<'a> {
+    shard: &'a Shard,
+}
+
+impl<'a> Directories<'a> {
+    pub(super) fn new(shard: &'a Shard) -> Self {
+        Self { shard }
+    }
+
     /// Returns the directories in the order of their indexes, including those that are offline.
-    pub fn directories(&self) -> &[Rc<Directory>] {
-        &self.directories.all
+    pub fn all(self) -> &'a [Rc<Directory>] {
+        &self.state().all
+    }
+
+    pub fn iter(self) -> std::slice::Iter<'a, Rc<Directory>> {
+        self.all().iter()
+    }
+
+    pub fn at(self, index: DirectoryIndex) -> &'a Rc<Directory> {
+        &self.all()[usize::from(index.0)]
     }
 
     /// Returns the directory of any shard's log, if its partition has been placed.
-    pub fn directory_of(&self, log: LogId) -> Option<&Rc<Directory>> {
-        let index = self.directories.set.directory_of(log)?;
-        Some(&self.directories.all[usize::from(index.0)])
+    pub fn of(self, log: LogId) -> Option<&'a Rc<Directory>> {
+        let index = self.state().set.directory_of(log)?;
+        Some(self.at(index))
     }
 
     /// Returns a storage for what all directories share, such as the reader memory. The files of a
-    /// log belong to [`Self::directory_of`].
-    pub fn storage(&self) -> &Storage<ShardDisk> {
-        self.directories.all[0].storage()
+    /// log belong to [`Self::of`].
+    pub fn storage(self) -> &'a Storage<ShardDisk> {
+        self.state().all[0].storage()
     }
 
     /// Lists the logs in all online directories. For a stalled one, it lists the partitions that
     /// are placed there instead, whose logs may not exist yet.
     #[boxed]
-    pub async fn log_directories(&self) -> Result<Vec<LogId>, DiskError> {
-        let (mut logs, set) = (Vec::new(), &self.directories.set);
-        for directory in self.online_directories() {
+    pub async fn logs(&self) -> Result<Vec<LogId>, DiskError> {
+        let (mut logs, set) = (Vec::new(), &self.state().set);
+        for directory in self.online() {
             let placed = async {
                 self.until_stalled(directory).await;
                 let mut placed = set.partitions();
@@ -133,8 +151,8 @@ impl Shard {
     }
 
     /// Remembers until the broker stops where a partition that is not placed yet should go.
-    pub fn prefer_directory(&self, log: LogId, to: DirectoryIndex) {
-        self.directories.set.prefer(log, to);
+    pub fn prefer(self, log: LogId, to: DirectoryIndex) {
+        self.state().set.prefer(log, to);
     }
 
     /// Durably records that a partition and its companions are in the directory `to`.
@@ -142,8 +160,8 @@ impl Shard {
     /// # Errors
     /// The table cannot be written. The change stays in memory, and may or may not be durable.
     #[boxed]
-    pub async fn set_directory(&self, log: LogId, to: DirectoryIndex) -> Result<(), Rejection> {
-        self.directories.set.assign(log, to);
+    pub async fn assign(&self, log: LogId, to: DirectoryIndex) -> Result<(), Rejection> {
+        self.state().set.assign(log, to);
         self.save_placement().await
     }
 
@@ -152,14 +170,11 @@ impl Shard {
     #[boxed]
     pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Rejection> {
         let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match is_held {
-            true => (
-                &self.directories.allows_eviction_holds,
-                admit_eviction_holds,
-            ),
-            false => (&self.directories.allows_evictions, admit_evictions),
+            true => (&self.state().allows_eviction_holds, admit_eviction_holds),
+            false => (&self.state().allows_evictions, admit_evictions),
         };
         if !is_allowed.get() {
-            let path = self.config().data_dir.clone();
+            let path = self.shard.config().data_dir.clone();
             blocking(move || admit(&path))
                 .await
                 .map_err(storage_error)?;
@@ -168,26 +183,27 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) fn online_directories(&self) -> impl Iterator<Item = &Rc<Directory>> {
-        self.directories().iter().filter(|it| it.is_online())
+    pub(super) fn online(self) -> impl Iterator<Item = &'a Rc<Directory>> {
+        self.iter().filter(|it| it.is_online())
     }
 
     /// Returns a log's directory once that is durably recorded. All of the topic's replicas on this
     /// broker are placed together, which spreads them evenly and takes one write.
     #[boxed]
     pub async fn place(&self, log: LogId) -> Result<Rc<Directory>, Rejection> {
-        let set = &self.directories.set;
+        let set = &self.state().set;
         loop {
-            match self.directory_of(log) {
+            match self.of(log) {
                 Some(directory) if set.is_durable(log) => return Ok(Rc::clone(directory)),
                 Some(_) => self.save_placement().await?,
                 None => {
-                    let cluster = self.metadata.cluster();
+                    let cluster = self.shard.metadata.cluster();
                     let partitions = cluster
                         .topic(log.topic)
                         .into_iter()
                         .flat_map(|it| it.logs());
-                    let held = partitions.filter(|(_, it)| it.replicas.contains(&self.broker()));
+                    let held =
+                        partitions.filter(|(_, it)| it.replicas.contains(&self.shard.broker()));
                     set.place(held.map(|(log, _)| log).chain([log.parent()]));
                 }
             }
@@ -195,58 +211,55 @@ impl Shard {
     }
 
     /// Checks that one of several directories is still at its path.
-    pub(super) async fn check_mounted(&self, directory: &Directory) -> Result<(), Rejection> {
-        if self.directories.set.is_several() {
+    pub(super) async fn check_mounted(self, directory: &Directory) -> Result<(), Rejection> {
+        if self.state().set.is_several() {
             probes::verify(directory).await.map_err(storage_error)?;
         }
         directory.check_online()
     }
 
     /// Schedules the removal of a partition's entry if this broker no longer holds it.
-    pub(super) fn record_unassigned(&self, log: LogId) {
-        if self.directories.set.is_several() && !self.metadata.is_held(log) {
-            self.directories
-                .unassigned
-                .borrow_mut()
-                .insert(log.parent());
+    pub(super) fn record_unassigned(self, log: LogId) {
+        if self.state().set.is_several() && !self.shard.metadata.is_held(log) {
+            self.state().unassigned.borrow_mut().insert(log.parent());
         }
     }
 
     /// Starts the tasks for several directories.
-    pub(super) fn watch_directories(self: &Rc<Self>) {
-        let (set, is_first) = (&self.directories.set, self.id() == ShardId(0));
+    pub(super) fn watch(self) {
+        let (set, is_first) = (&self.state().set, self.shard.id() == ShardId(0));
         if is_first && set.is_rebuilt() {
-            let shard = Rc::clone(self);
-            self.spawn(async move {
+            let shard = self.shard.to_rc();
+            self.shard.spawn(async move {
                 shard.joined().wait().await;
                 shard.directories.set.clear_rebuilt();
                 // After a failure, the next start reports lost logs again, which is safe.
-                let _ = shard.save_placement().await;
+                let _ = shard.directories().save_placement().await;
             });
         }
         if !set.is_several() {
             return;
         }
-        self.spawn(isolation::watch(Rc::clone(self)));
-        self.spawn(reports::run(Rc::clone(self)));
-        tasks::background(remove_obsolete_entries(Rc::clone(self)));
-        if is_first
-            && self
-                .directories()
-                .iter()
-                .any(|it| it.state().id().is_some())
-        {
+        self.shard.spawn(isolation::watch(self.shard.to_rc()));
+        self.shard.spawn(reports::run(self.shard.to_rc()));
+        tasks::background(remove_obsolete_entries(self.shard.to_rc()));
+        if is_first && self.iter().any(|it| it.state().id().is_some()) {
             // Simulated directories have no ID and no space to compare.
-            tasks::background(balance::run(Rc::clone(self)));
+            tasks::background(balance::run(self.shard.to_rc()));
         }
-        for directory in self.online_directories().filter(|_| is_first) {
-            self.spawn(probes::run(Rc::clone(self), Rc::clone(directory)));
+        for directory in self.online().filter(|_| is_first) {
+            self.shard
+                .spawn(probes::run(self.shard.to_rc(), Rc::clone(directory)));
         }
     }
 
-    async fn save_placement(&self) -> Result<(), Rejection> {
-        let _turn = self.directories.saving.acquire(1).await;
-        let set = Arc::clone(&self.directories.set);
+    fn state(self) -> &'a DirectoriesState {
+        &self.shard.directories
+    }
+
+    async fn save_placement(self) -> Result<(), Rejection> {
+        let _turn = self.state().saving.acquire(1).await;
+        let set = Arc::clone(&self.state().set);
         if set.is_saved() {
             return Ok(());
         }
@@ -257,10 +270,11 @@ impl Shard {
     }
 
     /// Returns this shard's placed partitions.
-    async fn placed_partitions(&self) -> Vec<LogId> {
-        let own = |log| self.owns(log).then_some(log);
-        self.pace()
-            .filter_map(self.directories.set.partitions(), own)
+    async fn placed_partitions(self) -> Vec<LogId> {
+        let own = |log| self.shard.owns(log).then_some(log);
+        self.shard
+            .pace()
+            .filter_map(self.state().set.partitions(), own)
             .await
     }
 }
@@ -270,12 +284,12 @@ async fn remove_obsolete_entries(shard: Rc<Shard>) {
     // Until then, the image may lack existing topics.
     shard.joined().wait().await;
     let directories = &shard.directories;
-    let mut candidates = shard.placed_partitions().await;
+    let mut candidates = shard.directories().placed_partitions().await;
     loop {
         let mut has_removed = false;
         let remove = |log| {
             if shard.partitions.is_in_use(log) {
-                shard.record_unassigned(log);
+                shard.directories().record_unassigned(log);
             } else if !shard.metadata.is_held(log) {
                 directories.set.remove(log);
                 has_removed = true;
@@ -284,7 +298,7 @@ async fn remove_obsolete_entries(shard: Rc<Shard>) {
         shard.pace().for_each(candidates, remove).await;
         if has_removed {
             // An obsolete entry is harmless, and the next write omits it.
-            let _ = shard.save_placement().await;
+            let _ = shard.directories().save_placement().await;
         }
         directories.ticked.notified().await;
         candidates = directories.unassigned.take().into_iter().collect();

@@ -97,7 +97,8 @@ async fn evaluate(shard: &Rc<Shard>, directory: &Directory, health: &RefCell<Dis
     loop {
         shard.directories.ticked.notified().await;
         let others = shard
-            .online_directories()
+            .directories()
+            .online()
             .filter(|it| it.index() != state.index());
         let best = others.map(|it| it.state().probe_latency()).min();
         let (now, mut health) = (shard.replicas().now(), health.borrow_mut());

@@ -75,7 +75,7 @@ async fn round(
 ) -> Result<(), Rejection> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
     let partitions = if shard.directories.set.is_several() {
-        shard.placed_partitions().await
+        shard.directories().placed_partitions().await
     } else {
         let logs = shard.directories.withdrawn.borrow();
         logs.iter().map(|log| log.parent()).collect()
@@ -107,7 +107,10 @@ fn next_step(
     own_fault: Option<ReplicaFault>,
     withdraws: bool,
 ) -> Option<Step> {
-    let (cluster, directory) = (shard.metadata.cluster(), shard.directory_of(log)?.state());
+    let (cluster, directory) = (
+        shard.metadata.cluster(),
+        shard.directories().of(log)?.state(),
+    );
     let partition = cluster
         .partition(log)
         .filter(|it| it.replicas.contains(&shard.broker()))?;
@@ -162,7 +165,7 @@ async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Rejection> {
             "recreating a replica whose data directory is gone"
         );
     }
-    let saved = shard.save_placement().await;
+    let saved = shard.directories().save_placement().await;
     // An opening retries the write if it has failed.
     shard
         .pace()
@@ -173,14 +176,15 @@ async fn recreate(shard: &Rc<Shard>, logs: &[LogId]) -> Result<(), Rejection> {
 
 /// Prefers a directory into which the operator has copied the log.
 async fn target_of(shard: &Shard, log: LogId) -> Option<DirectoryIndex> {
-    for directory in shard.online_directories() {
+    for directory in shard.directories().online() {
         if directory.storage().may_have_log(log).await && directory.is_online() {
             return Some(directory.index());
         }
     }
     let next = shard.directories.set.next_directory();
     shard
-        .online_directories()
+        .directories()
+        .online()
         .map(|it| it.index())
         .find(|it| *it == next)
 }

@@ -1,29 +1,27 @@
 //! Lets a task that serves several directories stop waiting for a stalled one.
 
-use std::rc::Rc;
-
 use futures_lite::future::or;
 
+use super::Directories;
 use crate::partition::{Directory, Partition};
-use crate::shard::Shard;
 
-impl Shard {
+impl Directories<'_> {
     /// Returns whether the broker has more than one data directory.
-    pub fn has_several_directories(&self) -> bool {
-        self.directories.all.len() > 1
+    pub fn has_several(self) -> bool {
+        self.state().all.len() > 1
     }
 
     /// Resolves once a directory is stalled. A broker's only directory never is.
-    pub async fn until_stalled(&self, directory: &Directory) {
+    pub async fn until_stalled(self, directory: &Directory) {
         while !directory.is_stalled() {
-            self.directories.ticked.notified().await;
+            self.state().ticked.notified().await;
         }
     }
 
     /// Resolves once a directory is not stalled. One that has failed during a stall stays stalled.
-    pub async fn until_responsive(&self, directory: &Directory) {
+    pub async fn until_responsive(self, directory: &Directory) {
         while directory.is_stalled() {
-            self.directories.ticked.notified().await;
+            self.state().ticked.notified().await;
         }
     }
 
@@ -32,26 +30,26 @@ impl Shard {
     /// The work then continues in its own task, because a cancelled operation would no longer be
     /// limited or timed. No further work of the partition starts until that task or the stall ends.
     pub async fn unless_stalled<T>(
-        self: &Rc<Self>,
+        self,
         partition: &Partition,
         mut work: impl Future<Output = T> + Unpin + 'static,
     ) -> Option<T> {
         let is_stalled = || partition.directory().is_stalled.get();
-        let detached = &self.directories.detached;
+        let detached = &self.state().detached;
         if is_stalled() && detached.borrow().contains(&partition.id()) {
             return None;
         }
         let stalled = async {
             while !is_stalled() {
-                self.directories.ticked.notified().await;
+                self.state().ticked.notified().await;
             }
             None
         };
         let result = or(async { Some((&mut work).await) }, stalled).await;
         if result.is_none() {
             detached.borrow_mut().insert(partition.id());
-            let (shard, log) = (Rc::clone(self), partition.id());
-            self.spawn_catch_up_detached(async move {
+            let (shard, log) = (self.shard.to_rc(), partition.id());
+            self.shard.spawn_catch_up_detached(async move {
                 work.await;
                 shard.directories.detached.borrow_mut().remove(&log);
             });

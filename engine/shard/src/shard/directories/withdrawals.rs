@@ -13,7 +13,7 @@ use millrace_runtime::{Class, sleep, spawn};
 use millrace_storage::OpenError;
 use millrace_wire::{OffsetSpec, Request, Response};
 
-use super::reports;
+use super::{Directories, reports};
 use crate::shard::Shard;
 
 /// Timeout for all requests to a leader in one round, which delay the reports of directory faults.
@@ -22,13 +22,14 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A replica goes offline after this many consecutive failures to open one of its logs.
 const MAX_FAILED_OPENINGS: u32 = 2;
 
-impl Shard {
+impl Directories<'_> {
     /// Records the result of opening a log. A full disk is reported as a fault of the directory.
-    pub(in crate::shard) fn record_opening(self: &Rc<Self>, log: LogId, error: Option<&OpenError>) {
-        let mut failed = self.directories.failed_openings.borrow_mut();
+    pub(in crate::shard) fn record_opening(self, log: LogId, error: Option<&OpenError>) {
+        let mut failed = self.state().failed_openings.borrow_mut();
         let count = failed.remove(&log).unwrap_or(0).saturating_add(1);
         if error.is_some_and(|OpenError::Disk(it)| !it.is_full())
             && self
+                .shard
                 .metadata
                 .partition(log)
                 .is_ok_and(|it| it.replicas.len() > 1)
@@ -42,12 +43,12 @@ impl Shard {
     }
 
     /// Starts reporting a replica whenever it is [`due`] or [`unable_to_lead`].
-    pub(in crate::shard) fn withdraw(self: &Rc<Self>, log: LogId) {
-        let directories = &self.directories;
+    pub(in crate::shard) fn withdraw(self, log: LogId) {
+        let directories = self.state();
         let is_running = directories.set.is_several() || !directories.withdrawn.borrow().is_empty();
         directories.withdrawn.borrow_mut().insert(log);
         if !is_running {
-            self.spawn(reports::run(Rc::clone(self)));
+            self.shard.spawn(reports::run(self.shard.to_rc()));
         }
     }
 }

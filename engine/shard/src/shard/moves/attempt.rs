@@ -55,7 +55,7 @@ pub(super) struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     pub(super) fn new(shard: &'a Rc<Shard>, log: LogId, target: DirectoryIndex) -> Self {
-        let target = &shard.directories()[usize::from(target.0)];
+        let target = shard.directories().at(target);
         Self {
             shard,
             log,
@@ -68,6 +68,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn run(mut self) -> Result<(), Interruption> {
         if self.source().is_none() {
             self.shard
+                .directories()
                 .place(self.log)
                 .await
                 .map_err(|it| failed(it.message))?;
@@ -178,7 +179,8 @@ impl<'a> Attempt<'a> {
         for partition in &self.partitions {
             partition.set_directory(self.target);
         }
-        let record = self.shard.set_directory(self.log, self.target.index());
+        let directories = self.shard.directories();
+        let record = directories.assign(self.log, self.target.index());
         copied
             .commit(record)
             .await
@@ -203,6 +205,7 @@ impl<'a> Attempt<'a> {
             )));
         }
         self.shard
+            .directories()
             .check_mounted(self.target)
             .await
             .map_err(|it| failed(it.message))
@@ -271,6 +274,6 @@ impl<'a> Attempt<'a> {
     }
 
     fn source(&self) -> Option<&'a Rc<Directory>> {
-        self.shard.directory_of(self.log)
+        self.shard.directories().of(self.log)
     }
 }

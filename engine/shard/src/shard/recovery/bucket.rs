@@ -46,7 +46,7 @@ pub(super) async fn read(
     request: &CopyRequest,
 ) -> Result<Vec<u8>, Rejection> {
     let is_tiered = shard.metadata.settings(log).is_ok_and(|it| it.tiers());
-    let Some(bucket) = shard.bucket().filter(|_| is_tiered) else {
+    let Some(bucket) = shard.tiering().bucket().filter(|_| is_tiered) else {
         return Ok(Vec::new());
     };
     match read_object(&*bucket, log, request).await {

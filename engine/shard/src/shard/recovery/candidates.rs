@@ -369,7 +369,10 @@ fn before_next_round(shard: &Rc<Shard>, log: LogId, step: impl AsyncFnOnce(&Shar
 fn loss(shard: &Rc<Shard>, log: &OwnLog) -> Option<String> {
     let (from, end) = (
         log.position.end,
-        shard.directory_of(log.id)?.stored_high_watermark(log.id),
+        shard
+            .directories()
+            .of(log.id)?
+            .stored_high_watermark(log.id),
     );
     (from < end).then(|| {
         let (name, last) = (shard.replicas().name_of(log.id), end.0 - 1);

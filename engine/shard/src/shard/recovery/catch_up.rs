@@ -157,7 +157,8 @@ impl PeerCandidate {
     /// An older or damaged disk may have lost a deletion. A tiered log learns its start from the
     /// bucket instead.
     pub(super) fn later_starts(&self, shard: &Shard, own: &[OwnLog]) -> Vec<(LogId, Offset)> {
-        let is_local = |it: Rc<Partition>| !it.log().settings().tiers() && !it.has_remote_tier();
+        let is_local =
+            |it: Rc<Partition>| !it.log().settings().tiers() && !it.tier().has_remote_tier();
         own.iter()
             .zip(&self.logs)
             .filter(|(own, other)| {

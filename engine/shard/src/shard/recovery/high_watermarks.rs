@@ -66,7 +66,7 @@ pub(in crate::shard) async fn check_end(
 
 /// Stores the high watermarks of all directories in the background.
 pub(in crate::shard) fn store_all(shard: &Rc<Shard>) {
-    for directory in shard.online_directories() {
+    for directory in shard.directories().online() {
         let (shard, directory) = (Rc::clone(shard), Rc::clone(directory));
         tasks::background(async move { store(&shard, &directory).await });
     }
@@ -103,7 +103,7 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
         entries.retain(|log, offset| *offset > Offset::ZERO && !is_removed(*log));
         changed.set(changed.get() || entries.len() < len);
     }
-    if changed.get() && shard.check_mounted(directory).await.is_ok() {
+    if changed.get() && shard.directories().check_mounted(directory).await.is_ok() {
         changed.set(false);
         let entries = directory
             .high_watermarks

@@ -74,7 +74,8 @@ pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogRespon
 fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
     let Some(partition) = shard.open_partition(log) else {
         let is_offline = shard
-            .directory_of(log)
+            .directories()
+            .of(log)
             .is_some_and(|it| !it.is_online() || it.is_stalled.get());
         return match is_offline || shard.partitions.has_failed(log) || !shard.metadata.is_held(log)
         {

@@ -117,7 +117,7 @@ impl Pass<'_> {
         let shard = self.shard;
         shard.scrubber.progress.set(running());
         let mut logs = Vec::new();
-        for directory in shard.online_directories() {
+        for directory in shard.directories().online() {
             match directory.storage().directories().await {
                 Ok(found) => logs.extend(
                     found

@@ -13,8 +13,9 @@ use millrace_replication::cluster::{ClusterTopic, DeletedTopic, DeletionStage};
 use millrace_tier::{Bucket, Owner, keys};
 use serde::{Deserialize, Serialize};
 
+use super::Tiering;
 use super::document::{self, Document, StoreError};
-use crate::shard::{Shard, partition_count};
+use crate::shard::partition_count;
 
 /// The settings that decide which records are deleted.
 const RETENTION_SETTINGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
@@ -61,7 +62,7 @@ pub enum TopicState {
     Purging,
 }
 
-impl Shard {
+impl Tiering<'_> {
     /// Verifies the store's owner and writes the topic's descriptor. This must precede each claim
     /// of a head. Results are cached.
     #[boxed]
@@ -73,7 +74,8 @@ impl Shard {
         let descriptor = descriptor
             .ok_or_else(|| StoreError::Unavailable("the topic was deleted".to_owned()))?;
         let check = Rc::clone(
-            self.ownership
+            self.state()
+                .ownership
                 .descriptors
                 .borrow_mut()
                 .entry(id)
@@ -90,10 +92,10 @@ impl Shard {
     }
 
     /// Builds the descriptor of an existing or deleted topic from the current metadata.
-    pub fn descriptor(&self, id: TopicId, generation: u64) -> Option<Descriptor> {
+    pub fn descriptor(self, id: TopicId, generation: u64) -> Option<Descriptor> {
         let (cluster, defaults) = (
-            self.metadata.cluster(),
-            retention_defaults(&self.metadata.defaults()),
+            self.shard.metadata.cluster(),
+            retention_defaults(&self.shard.metadata.defaults()),
         );
         let topic = match cluster.topic(id) {
             Some(topic) => TopicRecord::of_live(topic, defaults),
@@ -111,8 +113,8 @@ impl Shard {
     }
 
     /// Removes a deleted topic from the cache.
-    pub(in crate::shard) fn forget_descriptor(&self, id: TopicId) {
-        self.ownership.descriptors.borrow_mut().remove(&id);
+    pub(in crate::shard) fn forget_descriptor(self, id: TopicId) {
+        self.state().ownership.descriptors.borrow_mut().remove(&id);
     }
 }
 

@@ -23,6 +23,7 @@ use millrace_tier::{
     Writer, find, keys, load_index, rebuild_head,
 };
 
+use super::Tiering;
 use super::uploads::has_diverged;
 use crate::partition::{BucketEnd, Partition, PartitionLog};
 use crate::planted::{Planted, is_planted};
@@ -57,46 +58,53 @@ pub(in crate::shard) fn check_recovered(
     }
 }
 
-impl Shard {
+impl Tiering<'_> {
     /// Starts the recoveries that a restart interrupted. A standalone broker is registered before
     /// its shards start, so no metadata change triggers them.
-    pub(in crate::shard) fn resume_leader_recoveries(self: &Rc<Self>) {
-        for topic in self.metadata.cluster().topics().filter(|it| it.is_tiered()) {
+    pub(in crate::shard) fn resume_leader_recoveries(self) {
+        for topic in self
+            .shard
+            .metadata
+            .cluster()
+            .topics()
+            .filter(|it| it.is_tiered())
+        {
             self.recover_leaders(topic.id);
         }
     }
 
     /// Starts the recoveries and uploads of a topic whose settings have changed. An untiered
     /// partition keeps its mark until a follower joins the ISR.
-    pub(in crate::shard) fn recover_leaders(self: &Rc<Self>, topic: TopicId) {
-        let cluster = self.metadata.cluster();
+    pub(in crate::shard) fn recover_leaders(self, topic: TopicId) {
+        let cluster = self.shard.metadata.cluster();
         let logs = Vec::from_iter(
             cluster
                 .topic(topic)
                 .into_iter()
-                .flat_map(|it| self.own_logs(it)),
+                .flat_map(|it| self.shard.own_logs(it)),
         );
         logs.iter().for_each(|log| self.recover_leader(*log));
-        self.find_backlogs(logs);
+        self.shard.uploads().find_backlogs(logs);
     }
 
     /// Starts a partition's recovery if it needs one and none is running.
-    pub(in crate::shard) fn recover_leader(self: &Rc<Self>, log: LogId) {
+    pub(in crate::shard) fn recover_leader(self, log: LogId) {
         if self.must_recover(log)
-            && self.membership.is_registered()
-            && self.replicas().recoveries.borrow_mut().insert(log)
+            && self.shard.membership.is_registered()
+            && let shard = self.shard.to_rc()
+            && shard.replicas().recoveries.borrow_mut().insert(log)
         {
-            tasks::catch_up_detached(named(Work::OpenLog.on(log), recover(Rc::clone(self), log)));
+            tasks::catch_up_detached(named(Work::OpenLog.on(log), recover(shard, log)));
         }
     }
 
     /// Returns whether this broker must recover a partition before it leads it.
-    pub(in crate::shard) fn must_recover(&self, log: LogId) -> bool {
-        let cluster = self.metadata.cluster();
+    pub(in crate::shard) fn must_recover(self, log: LogId) -> bool {
+        let cluster = self.shard.metadata.cluster();
         let found = cluster.topic(log.topic).zip(cluster.partition_of(log));
         log == log.parent()
             && found.is_some_and(|(topic, state)| {
-                state.leader == Some(self.broker()) && needs_recovery(topic, state)
+                state.leader == Some(self.shard.broker()) && needs_recovery(topic, state)
             })
     }
 }
@@ -111,7 +119,7 @@ async fn recover(shard: Rc<Shard>, log: LogId) {
     let (failures, since) = (&shard.replicas().failed_recoveries, clock::timestamp());
     while let Some(state) = marked().filter(|_| shard.draining().raised().is_none()) {
         // If tiered storage is switched off meanwhile, the local log is served as it is.
-        if reconciled == Some(state.leader_epoch) || !shard.must_recover(log) {
+        if reconciled == Some(state.leader_epoch) || !shard.tiering().must_recover(log) {
             failures.borrow_mut().remove(&log);
             let broker_epoch = shard.membership.broker_epoch().unwrap_or_default();
             shard.replicas().report_recovered(log, &state, broker_epoch);
@@ -173,11 +181,14 @@ async fn claim(
     leader_epoch: LeaderEpoch,
 ) -> Result<BucketEnd, Box<dyn Error>> {
     let log = partition.id();
-    let bucket = shard.bucket().ok_or("remote.storage.url is not set")?;
-    let _permit = shard.verification_permit().await;
+    let bucket = shard
+        .tiering()
+        .bucket()
+        .ok_or("remote.storage.url is not set")?;
+    let _permit = shard.uploads().verification_permit().await;
     let mut claim = Claim {
         log,
-        owner: shard.prepare_upload(log.topic).await?,
+        owner: shard.tiering().prepare_upload(log.topic).await?,
         leader_epoch,
         nonce: random(),
         may_create: false,

@@ -9,22 +9,28 @@ use millrace_model::{BrokerId, LogId, Offset, ShardCount};
 use millrace_runtime::sleep;
 use millrace_wire::{TransactionRequest, TransactionResponse};
 
+use super::Tiering;
 use crate::partition::Partition;
-use crate::shard::Shard;
 
 /// Timeout for one request to a follower.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Shard {
+impl Tiering<'_> {
     /// Returns the highest local start offset in the ISR, or `None` if a replica may still evict
     /// segments or does not respond.
     #[boxed]
     pub async fn highest_local_start(&self, partition: &Partition) -> Option<Offset> {
         let log = partition.id();
-        let in_sync = || self.metadata.partition(log).ok().map(|state| state.in_sync);
+        let in_sync = || {
+            self.shard
+                .metadata
+                .partition(log)
+                .ok()
+                .map(|state| state.in_sync)
+        };
         let replicas = in_sync()?;
         let mut highest = self.final_local_start(log).await?;
-        for follower in replicas.iter().filter(|it| **it != self.broker()) {
+        for follower in replicas.iter().filter(|it| **it != self.shard.broker()) {
             highest = highest.max(self.local_start_of(*follower, log).await?);
         }
         (in_sync()? == replicas).then_some(highest)
@@ -33,13 +39,19 @@ impl Shard {
     /// Returns the local start offset of this broker's replica, once it has stopped evicting.
     #[boxed]
     pub async fn final_local_start(&self, log: LogId) -> Option<Offset> {
-        self.open_partition(log)?.log().final_local_start().await
+        self.shard
+            .open_partition(log)?
+            .log()
+            .final_local_start()
+            .await
     }
 
-    async fn local_start_of(&self, broker: BrokerId, log: LogId) -> Option<Offset> {
-        let shards = ShardCount::new(self.metadata.cluster().broker(broker)?.shards)?;
+    async fn local_start_of(self, broker: BrokerId, log: LogId) -> Option<Offset> {
+        let shards = ShardCount::new(self.shard.metadata.cluster().broker(broker)?.shards)?;
         let request = TransactionRequest::LocalStart { log };
-        let response = self.send_transaction_request(broker, log.shard(shards), request);
+        let response = self
+            .shard
+            .send_transaction_request(broker, log.shard(shards), request);
         let timeout = async {
             sleep(TIMEOUT).await;
             None

@@ -12,10 +12,10 @@ use millrace_runtime::{elapsed, now, random};
 use millrace_tier::{Bucket, BucketError, Condition, Owner, Priority, keys};
 use serde::{Deserialize, Serialize};
 
+use super::Tiering;
 use super::descriptor::TopicRecord;
 use super::document::{self, Document, StoreError};
 use crate::notice::Notify;
-use crate::shard::Shard;
 
 /// How long a successful check of the owner is reused. Fencing does not depend on it, because
 /// heads and descriptors name their owner too.
@@ -44,7 +44,7 @@ impl Document for StoreRecord {}
 
 /// A shard's knowledge of its store's owner and topic descriptors.
 #[derive(Default)]
-pub(in crate::shard) struct Ownership {
+pub(super) struct Ownership {
     store: SharedCheck<StoreRecord>,
     /// Whether `store` has existed. If it disappears, it is not created again.
     has_seen_store: Cell<bool>,
@@ -53,16 +53,21 @@ pub(in crate::shard) struct Ownership {
     pub(super) descriptors: RefCell<BTreeMap<TopicId, Rc<SharedCheck<TopicRecord>>>>,
 }
 
-impl Shard {
+impl Tiering<'_> {
     /// Returns the cluster's own store, or an error that names the missing setting.
-    pub fn require_bucket(&self) -> Result<Rc<dyn Bucket>, StoreError> {
-        let missing = || format!("remote.storage.url is not set on broker {}", self.broker());
+    pub fn require_bucket(self) -> Result<Rc<dyn Bucket>, StoreError> {
+        let missing = || {
+            format!(
+                "remote.storage.url is not set on broker {}",
+                self.shard.broker()
+            )
+        };
         self.bucket().ok_or_else(|| StoreError::Rejected(missing()))
     }
 
     /// Returns the cluster's founding ID.
-    pub fn founding_id(&self) -> Result<FoundingId, StoreError> {
-        let founding_id = self.metadata.cluster().founding_id();
+    pub fn founding_id(self) -> Result<FoundingId, StoreError> {
+        let founding_id = self.shard.metadata.cluster().founding_id();
         founding_id
             .ok_or_else(|| StoreError::Unavailable("the cluster has no founding ID yet".to_owned()))
     }
@@ -80,7 +85,7 @@ impl Shard {
     }
 
     /// Returns this cluster's identity in a store that it owns.
-    pub fn owner_in(&self, store: &StoreRecord) -> Result<Owner, StoreError> {
+    pub fn owner_in(self, store: &StoreRecord) -> Result<Owner, StoreError> {
         Ok(Owner {
             founding: self.founding_id()?.to_bytes(),
             generation: store.generation,
@@ -97,46 +102,47 @@ impl Shard {
             Err(StoreError::Rejected(reason)) => Some(reason.clone()),
             Err(StoreError::Unavailable(_)) => return verified,
         };
-        self.ownership.rejection.replace(rejection);
+        self.state().ownership.rejection.replace(rejection);
         verified
     }
 
     /// Returns why this shard's last check rejected the store.
-    pub fn store_rejection(&self) -> Option<String> {
-        self.ownership.rejection.borrow().clone()
+    pub fn store_rejection(self) -> Option<String> {
+        self.state().ownership.rejection.borrow().clone()
     }
 
     /// Returns why snapshots or purges currently fail. Only shard 0 knows.
-    pub fn backup_failure(&self) -> Option<String> {
-        self.ownership.backup_failure.borrow().clone()
+    pub fn backup_failure(self) -> Option<String> {
+        self.state().ownership.backup_failure.borrow().clone()
     }
 
     /// Sets the result of [`Self::backup_failure`].
-    pub fn set_backup_failure(&self, failure: Option<String>) {
-        self.ownership.backup_failure.replace(failure);
+    pub fn set_backup_failure(self, failure: Option<String>) {
+        self.state().ownership.backup_failure.replace(failure);
     }
 
-    async fn recent_store(&self) -> Result<StoreRecord, StoreError> {
+    async fn recent_store(self) -> Result<StoreRecord, StoreError> {
         let is_recent = |_: &StoreRecord, age| age < OWNER_LIFETIME;
-        self.ownership
+        self.state()
+            .ownership
             .store
             .run(is_recent, self.verify_store())
             .await
     }
 
-    async fn read_own_store(&self) -> Result<StoreRecord, StoreError> {
+    async fn read_own_store(self) -> Result<StoreRecord, StoreError> {
         let (bucket, founding_id) = (self.require_bucket()?, self.founding_id()?.to_string());
         let mut stored = document::read(&*bucket, keys::STORE).await?;
         if stored.is_none() {
             let directories = bucket.list("").await?.directories;
-            let is_used = self.ownership.has_seen_store.get()
+            let is_used = self.state().ownership.has_seen_store.get()
                 || directories
                     .iter()
                     .any(|it| it == keys::TOPICS || it == "cluster");
             let create = |stored: Option<&StoreRecord>| {
                 Ok((stored.is_none() && !is_used).then(|| StoreRecord {
                     founding: founding_id.clone(),
-                    cluster_id: self.cluster_id().to_owned(),
+                    cluster_id: self.shard.cluster_id().to_owned(),
                     generation: 1,
                     restoring: None,
                     id: random() as u32,
@@ -149,8 +155,8 @@ impl Shard {
                 "the store has been used, but the object `store` that names its owner is missing";
             return Err(StoreError::Rejected(reason.to_owned()));
         };
-        self.ownership.has_seen_store.set(true);
-        let former = self.metadata.cluster().former_founding_ids();
+        self.state().ownership.has_seen_store.set(true);
+        let former = self.shard.metadata.cluster().former_founding_ids();
         if former.iter().any(|it| it.to_string() == store.founding) {
             store = succeed(&*bucket, store, &founding_id).await?;
         }

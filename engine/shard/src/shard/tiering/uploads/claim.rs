@@ -51,7 +51,7 @@ impl Term {
         first_serial: u64,
     ) -> Result<Self, BacklogCause> {
         let (log, known) = (partition.log(), partition.log().tier());
-        let owner = shard.prepare_upload(partition.id().topic).await;
+        let owner = shard.tiering().prepare_upload(partition.id().topic).await;
         let claim = Claim {
             log: partition.id(),
             owner: owner.map_err(|error| match error {
@@ -132,7 +132,7 @@ impl Term {
         let head = self.writer.head();
         self.confirmed.replace(Rc::clone(head));
         if partition.leads_in() == Some(head.leader_epoch) {
-            partition.record_tier(head.state());
+            partition.tier().record_head(head.state());
         }
     }
 
@@ -144,7 +144,7 @@ impl Term {
 /// Sweeps a partition once. If the term ends first, the next one does it.
 async fn sweep_orphans(shard: Rc<Shard>, bucket: Rc<dyn Bucket>, head: Weak<RefCell<Rc<Head>>>) {
     loop {
-        let _alone = reserve(&shard.uploads().sweeps, 1).await;
+        let _alone = reserve(&shard.uploads().state().sweeps, 1).await;
         let Some(head) = head.upgrade().map(|head| Rc::clone(&head.borrow())) else {
             return;
         };

@@ -2,14 +2,13 @@
 //! partitions whose uploads have fallen behind, so that other topics keep working.
 
 use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_model::{Companion, LogId};
 use millrace_runtime::sleep;
 
+use super::Uploads;
 use crate::partition::{Comparison, Partition, UploadProgress};
-use crate::shard::Shard;
 use crate::tasks;
 
 /// Early eviction starts this many percentage points below the limit.
@@ -37,21 +36,25 @@ pub(super) struct EvictionRounds {
     is_running: Cell<bool>,
 }
 
-impl Shard {
+impl Uploads<'_> {
     /// Returns whether a tiered log has to evict all its uploaded segments.
-    pub(in crate::shard) fn evicts_early(&self, log: LogId) -> bool {
+    pub(in crate::shard) fn evicts_early(self, log: LogId) -> bool {
         self.disk_level(log) >= DiskLevel::Filling
     }
 
-    pub(super) fn disk_level(&self, log: LogId) -> DiskLevel {
-        let space = self.directory_of(log).and_then(|it| it.state().space());
+    pub(super) fn disk_level(self, log: LogId) -> DiskLevel {
+        let space = self
+            .shard
+            .directories()
+            .of(log)
+            .and_then(|it| it.state().space());
         let Some(space) = space.filter(|space| space.total > 0) else {
             return DiskLevel::Normal;
         };
         // This is the percentage that `df` reports.
         let (used, usable) = (u128::from(space.used), u128::from(space.usable));
         let reaches = |percent: u64| used * 100 >= u128::from(percent) * (used + usable);
-        match u64::from(self.config().remote_disk_limit) {
+        match u64::from(self.shard.config().remote_disk_limit) {
             100 => DiskLevel::Normal,
             limit if reaches(limit) => DiskLevel::AtLimit,
             limit if reaches(limit.saturating_sub(EVICTION_MARGIN)) => DiskLevel::Filling,
@@ -60,34 +63,33 @@ impl Shard {
     }
 
     /// Acts on the level of a partition's disk. Returns whether the partition rejects producers.
-    pub(super) fn guard_disk(
-        self: &Rc<Self>,
-        partition: &Partition,
-        progress: &UploadProgress,
-    ) -> bool {
+    pub(super) fn guard_disk(self, partition: &Partition, progress: &UploadProgress) -> bool {
         let (log, level) = (partition.log(), self.disk_level(partition.id()));
-        let backlog = partition.upload_start()..log.accepted_end();
+        let backlog = partition.tier().upload_start()..log.accepted_end();
         // A round wakes this task, so only a changed backlog may request the next one.
         if level >= DiskLevel::Filling && progress.evicted_for.replace(backlog.clone()) != backlog {
             self.request_eviction();
         }
         let tolerated = match *progress.failure.borrow() {
             Some(_) => 0,
-            None => BEHIND_OBJECTS * self.tier_settings().object_bytes as u64,
+            None => BEHIND_OBJECTS * self.shard.tiering().settings().object_bytes as u64,
         };
         let is_behind = level == DiskLevel::AtLimit
             && partition.is_leader()
             && log.settings().uploads()
             && (log.estimate_len(backlog) > tolerated
                 || progress.eviction_failure.borrow().is_some());
-        let rejects =
-            is_behind || log.settings().tiers() && partition.comparison() == Comparison::Differs;
+        let rejects = is_behind
+            || log.settings().tiers() && partition.tier().comparison() == Comparison::Differs;
         // The producers of a topic with delayed delivery append to its waiting log.
-        if let Some(waiting) = self.open_partition(partition.id().companion(Companion::Waiting)) {
-            waiting.reject_for_backlog(rejects);
+        if let Some(waiting) = self
+            .shard
+            .open_partition(partition.id().companion(Companion::Waiting))
+        {
+            waiting.tier().reject_for_backlog(rejects);
         }
         let name = partition.name();
-        match (partition.reject_for_backlog(rejects), rejects) {
+        match (partition.tier().reject_for_backlog(rejects), rejects) {
             (false, true) if is_behind => {
                 millrace_log::error!(
                     partition = name,
@@ -105,15 +107,15 @@ impl Shard {
         rejects
     }
 
-    fn request_eviction(self: &Rc<Self>) {
-        let rounds = &self.uploads().evictions;
+    fn request_eviction(self) {
+        let rounds = &self.state().evictions;
         rounds.is_requested.set(true);
         if rounds.is_running.replace(true) {
             return;
         }
-        let shard = Rc::clone(self);
+        let shard = self.shard.to_rc();
         tasks::background(async move {
-            let rounds = &shard.uploads().evictions;
+            let rounds = &shard.uploads().state().evictions;
             while rounds.is_requested.take() {
                 shard.maintenance.run_round().await;
                 sleep(ROUND_PAUSE).await;

@@ -35,7 +35,7 @@ mod verification;
 
 use std::cell::Cell;
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use millrace_model::{Offset, Timestamp};
@@ -62,7 +62,7 @@ const DOWNLOAD_BYTES: usize = 16 << 20;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The limits that the tiered partitions of a shard share.
-pub(in crate::shard) struct Uploads {
+pub(super) struct UploadState {
     /// Bytes of objects that are being built or sent.
     memory: MemoryBudget,
     turns: MemoryBudget,
@@ -81,34 +81,45 @@ pub(in crate::shard) struct Uploads {
     warned: Cell<Option<Instant>>,
 }
 
-impl Shard {
+/// The uploads and evictions of a shard's partitions, as [`Shard::uploads`] returns them.
+#[derive(Clone, Copy)]
+pub struct Uploads<'a> {
+    shard: &'a Shard,
+}
+
+impl<'a> Uploads<'a> {
+    pub(in crate::shard) fn new(shard: &'a Shard) -> Self {
+        Self { shard }
+    }
+
     /// Makes a directory raise the layout version before it stores the state of a tiered log.
-    pub(in crate::shard) fn guard_layout(self: &Rc<Self>, directory: &Directory) {
-        let shard = Rc::downgrade(self);
+    pub(in crate::shard) fn guard_layout(self, directory: &Directory) {
+        let shard = Weak::clone(&self.shard.me);
         directory.storage().before_tiering(Rc::new(move |is_held| {
             let shard = shard.upgrade();
             Box::pin(async move {
                 let shard = shard.ok_or_else(|| io::Error::other("the shard has stopped"))?;
-                let raised = shard.prepare_evictions(is_held).await;
+                let raised = shard.directories().prepare_evictions(is_held).await;
                 raised.map_err(|rejection| io::Error::other(rejection.to_string()))
             })
         }));
     }
 
     /// Starts the upload task of a partition that is or was tiered, unless it is running.
-    pub(in crate::shard) fn start_uploads(self: &Rc<Self>, partition: &Rc<Partition>) {
-        if let Some(progress) = partition.link_uploads() {
+    pub(in crate::shard) fn start(self, partition: &Rc<Partition>) {
+        if let Some(progress) = partition.tier().link_uploads() {
             if !is_planted(Planted::EvictionBeforeHead) {
                 partition.log().confirm_eviction(Offset::ZERO);
             }
-            let uploader = Uploader::new(Rc::clone(self), progress, partition.log().tier().serial);
+            let uploader =
+                Uploader::new(self.shard.to_rc(), progress, partition.log().tier().serial);
             let running = uploader.run(Rc::downgrade(partition));
             tasks::background(named(Work::Upload.on(partition.id()), running));
         }
     }
 
     /// Returns when a partition next needs its upload task if it receives no records.
-    pub(in crate::shard) fn uploads_due(&self, partition: &Partition) -> Option<Timestamp> {
+    pub(in crate::shard) fn next_due(self, partition: &Partition) -> Option<Timestamp> {
         let compaction = compaction::earliest(partition.log());
         policy::idle_until(partition.log())
             .into_iter()
@@ -117,14 +128,14 @@ impl Shard {
     }
 
     /// Limits concurrent checks of the store, so that a throttling store lets some of them finish.
-    pub(super) async fn verification_permit(&self) -> Permit {
-        reserve(&self.uploads().verifications, 1).await
+    pub(super) async fn verification_permit(self) -> Permit {
+        reserve(&self.state().verifications, 1).await
     }
 
-    fn uploads(&self) -> &Uploads {
+    fn state(self) -> &'a UploadState {
         let budget = |limit| MemoryBudget::new(limit, usize::MAX);
-        self.uploads.get_or_init(|| Uploads {
-            memory: budget(self.config().shard_memory_bytes.as_usize() / 2),
+        self.shard.tiering.uploads.get_or_init(|| UploadState {
+            memory: budget(self.shard.config().shard_memory_bytes.as_usize() / 2),
             turns: budget(TURNS),
             probes: budget(PROBES),
             sweeps: budget(1),
@@ -141,7 +152,7 @@ impl Shard {
     }
 }
 
-impl Uploads {
+impl UploadState {
     fn warn(&self, partition: &Partition, cause: &BacklogCause) {
         if self.is_warning_due() {
             millrace_log::warn!(partition = partition.name(), %cause, "cannot update remote storage");

@@ -54,7 +54,7 @@ impl Uploader {
         if !partition.log().settings().tiers() {
             return None;
         }
-        let (committed, end) = (partition.upload_start(), partition.readable_end());
+        let (committed, end) = (partition.tier().upload_start(), partition.readable_end());
         let since = match committed < end {
             true => self.append_time(partition, committed).await.ok(),
             false => None,
@@ -140,8 +140,13 @@ impl Uploader {
         if next >= writer.draft().tiered_end && due.is_none_or(|due| due > clock::timestamp()) {
             return Ok(None);
         }
-        let budget = &self.shard.uploads().memory;
-        let limit = self.shard.tier_settings().object_bytes.min(budget.limit()) as u64;
+        let budget = &self.shard.uploads().state().memory;
+        let limit = self
+            .shard
+            .tiering()
+            .settings()
+            .object_bytes
+            .min(budget.limit()) as u64;
         let since = before(
             clock::timestamp(),
             Duration::from_millis(log.settings().segment_ms),
@@ -183,7 +188,7 @@ impl Uploader {
         memory.resize(builder.len());
         self.progress.awaits_quota.set(true);
         let _waiting = ClearOnDrop(&self.progress.awaits_quota);
-        self.shard.copy_quota(builder.len() as u64).await;
+        self.shard.tiering().copy_quota(builder.len() as u64).await;
         Ok(Some(PreparedObject {
             object: builder.finish(aborted),
             end,
@@ -258,7 +263,7 @@ impl Uploader {
         if let Some((_, time)) = self.progress.oldest.get().filter(|(at, _)| *at == offset) {
             return Ok(time.min(now));
         }
-        let _probe = reserve(&self.shard.uploads().probes, 1).await;
+        let _probe = reserve(&self.shard.uploads().state().probes, 1).await;
         let read = partition
             .log()
             .read_for_replica(offset, 1, Offset(u64::MAX));
@@ -271,10 +276,10 @@ impl Uploader {
     }
 
     fn policy(&self, partition: &Partition) -> UploadPolicy {
-        let disk = self.shard.disk_level(partition.id());
+        let disk = self.shard.uploads().disk_level(partition.id());
         UploadPolicy::new(
             &partition.log().settings(),
-            &self.shard.tier_settings(),
+            &self.shard.tiering().settings(),
             disk,
         )
     }

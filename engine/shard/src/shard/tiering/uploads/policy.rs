@@ -7,7 +7,7 @@ use millrace_tier::Retention;
 
 use super::disk::DiskLevel;
 use crate::partition::PartitionLog;
-use crate::shard::stores::TierSettings;
+use crate::shard::tiering::stores::TierSettings;
 
 /// A deadline that has always passed.
 pub(super) const IMMEDIATELY: Timestamp = Timestamp(0);

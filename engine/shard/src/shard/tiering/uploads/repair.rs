@@ -34,7 +34,7 @@ impl Uploader {
             Ok(None) => return Ok(()),
             Err(error @ TierError::Bucket(_)) => return Err(error.into()),
             Err(_) => {
-                partition.request_store_repair(StoreRepair::Head);
+                partition.tier().request_store_repair(StoreRepair::Head);
                 return Ok(());
             }
         };
@@ -44,6 +44,7 @@ impl Uploader {
         }
         let checked = self
             .shard
+            .uploads()
             .check_object(bucket, partition.id(), &entry, local);
         let damage = match checked.await {
             Ok(()) => return Ok(()),
@@ -73,7 +74,9 @@ impl Uploader {
         }
         writer.mark_compacted(Offset::ZERO, cleaned_to);
         millrace_log::warn!(partition = partition.name(), %damage, "uploaded records again");
-        partition.request_store_repair(StoreRepair::Object(end));
+        partition
+            .tier()
+            .request_store_repair(StoreRepair::Object(end));
         Ok(())
     }
 
@@ -89,9 +92,14 @@ impl Uploader {
         let (log, id, budget) = (
             partition.log(),
             partition.id(),
-            &self.shard.uploads().memory,
+            &self.shard.uploads().state().memory,
         );
-        let limit = self.shard.tier_settings().object_bytes.min(budget.limit());
+        let limit = self
+            .shard
+            .tiering()
+            .settings()
+            .object_bytes
+            .min(budget.limit());
         let (mut next, mut objects) = (offsets.start, Vec::new());
         while next < offsets.end {
             let _memory = reserve(budget, limit).await;
@@ -123,7 +131,7 @@ impl Uploader {
                     "the batch at offset {next} cannot be uploaded again"
                 )));
             }
-            self.shard.copy_quota(builder.len() as u64).await;
+            self.shard.tiering().copy_quota(builder.len() as u64).await;
             objects.push(writer.upload(bucket, builder.finish(aborted)).await?);
             next = end;
         }

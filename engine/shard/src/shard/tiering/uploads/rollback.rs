@@ -16,9 +16,9 @@ use millrace_replication::cluster::Command;
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_tier::{Head, Priority, TierError, load_head};
 
+use super::Uploads;
 use super::verification::{check_objects, has_diverged};
 use crate::partition::{Comparison, Partition};
-use crate::shard::Shard;
 use crate::shard::tiering::leader_recovery::bucket_end;
 
 /// How long an opening waits for the head.
@@ -38,15 +38,19 @@ pub(super) struct RollbackChecks {
     failed_at: Cell<Option<Instant>>,
 }
 
-impl Shard {
+impl Uploads<'_> {
     /// Reads the head of a log that is about to be opened, if it needs the check.
-    pub(in crate::shard) async fn head_for_opening(&self, log: LogId) -> Option<Box<Head>> {
-        let bucket = self.bucket().filter(|_| self.is_only_tiered_replica(log))?;
-        let checks = &self.uploads().rollbacks;
+    pub(in crate::shard) async fn head_for_opening(self, log: LogId) -> Option<Box<Head>> {
+        let bucket = self
+            .shard
+            .tiering()
+            .bucket()
+            .filter(|_| self.is_only_tiered_replica(log))?;
+        let checks = &self.state().rollbacks;
         let is_first_leader =
-            self.check_joined().is_ok() && self.leader_epoch(log) == LeaderEpoch(0);
+            self.shard.check_joined().is_ok() && self.shard.leader_epoch(log) == LeaderEpoch(0);
         if is_first_leader
-            || self.must_recover(log)
+            || self.shard.tiering().must_recover(log)
             || checks.passed.borrow().contains(&log)
             || checks
                 .failed_at
@@ -71,11 +75,11 @@ impl Shard {
 
     /// Compares a replica that has no role yet with the result of [`Self::head_for_opening`].
     pub(in crate::shard) async fn continue_from_store(
-        &self,
+        self,
         partition: &Rc<Partition>,
         head: Option<Box<Head>>,
     ) -> Result<(), Rejection> {
-        let (log, passed) = (partition.id(), &self.uploads().rollbacks.passed);
+        let (log, passed) = (partition.id(), &self.state().rollbacks.passed);
         if let Some(head) = head {
             let comparison = self
                 .catch_up_with(&head, partition)
@@ -88,32 +92,32 @@ impl Shard {
                     millrace_log::warn!("{message}");
                     Rejection::new(ErrorCode::KafkaStorageError, message)
                 })?;
-            partition.set_comparison(comparison);
+            partition.tier().set_comparison(comparison);
             passed
                 .borrow_mut()
                 .extend((comparison == Comparison::Matches).then_some(log));
         } else if passed.borrow().contains(&log) {
-            partition.set_comparison(Comparison::Matches);
+            partition.tier().set_comparison(Comparison::Matches);
         }
-        self.uploads().unopened.remove(log);
+        self.state().unopened.remove(log);
         Ok(())
     }
 
-    pub(super) fn is_only_tiered_replica(&self, log: LogId) -> bool {
-        let cluster = self.metadata.cluster();
+    pub(super) fn is_only_tiered_replica(self, log: LogId) -> bool {
+        let cluster = self.shard.metadata.cluster();
         log == log.parent()
             && cluster.topic(log.topic).is_some_and(|it| it.is_tiered())
             && cluster
                 .partition_of(log)
-                .is_some_and(|it| it.replicas == [self.broker()])
+                .is_some_and(|it| it.replicas == [self.shard.broker()])
     }
 
     async fn catch_up_with(
-        &self,
+        self,
         head: &Head,
         partition: &Partition,
     ) -> Result<Comparison, Box<dyn Error>> {
-        let (bucket, log) = (&*self.require_bucket()?, partition.log());
+        let (bucket, log) = (&*self.shard.tiering().require_bucket()?, partition.log());
         if partition.is_damaged() {
             // The log may continue after the damage.
             return Ok(Comparison::Pending);
@@ -129,14 +133,14 @@ impl Shard {
             return Ok(Comparison::Matches);
         }
         // Outdated metadata may not show another leader.
-        self.check_joined()?;
-        let epoch = self.leader_epoch(head.log);
-        if self.must_recover(head.log) || !self.is_only_tiered_replica(head.log) {
+        self.shard.check_joined()?;
+        let epoch = self.shard.leader_epoch(head.log);
+        if self.shard.tiering().must_recover(head.log) || !self.is_only_tiered_replica(head.log) {
             return Ok(Comparison::Pending);
         }
         let end = async {
             // The local segments are about to be removed.
-            check_objects(self, bucket, head, log.local_start()..local_end).await?;
+            check_objects(self.shard, bucket, head, log.local_start()..local_end).await?;
             bucket_end(bucket, head, log).await
         };
         match end.await {
@@ -149,19 +153,22 @@ impl Shard {
     }
 
     /// Repeats the elections that a standalone broker's older metadata lacks, as its restarts did.
-    async fn skip_epochs(&self, head: &Head) -> Result<(), Rejection> {
+    async fn skip_epochs(self, head: &Head) -> Result<(), Rejection> {
         let missing = || {
             head.leader_epoch
                 .0
-                .saturating_sub(self.leader_epoch(head.log).0)
+                .saturating_sub(self.shard.leader_epoch(head.log).0)
         };
-        while self.peers().is_none() && (1..=MAX_SKIPPED_EPOCHS).contains(&missing()) {
-            let (broker, epoch, before) = (self.broker(), self.broker_epoch()?, missing());
+        while self.shard.peers().is_none() && (1..=MAX_SKIPPED_EPOCHS).contains(&missing()) {
+            let (broker, epoch, before) =
+                (self.shard.broker(), self.shard.broker_epoch()?, missing());
             let fenced = self
+                .shard
                 .controller
                 .propose(Command::Fence { broker, epoch })
                 .await;
-            self.controller
+            self.shard
+                .controller
                 .propose(Command::Unfence { broker, epoch })
                 .await?;
             if fenced.is_err() || missing() >= before {

@@ -119,16 +119,17 @@ impl Uploader {
         let settings = partition.log().settings();
         let is_off = !settings.tiers() && settings.remote_storage_source.is_none();
         let is_unknown = self.term.is_none()
-            && (partition.is_unclean_leader() || partition.comparison() == Comparison::Differs);
-        is_off && is_unknown && self.shard.bucket().is_some()
+            && (partition.is_unclean_leader()
+                || partition.tier().comparison() == Comparison::Differs);
+        is_off && is_unknown && self.shard.tiering().bucket().is_some()
             || policy::is_outdated(partition.log(), &self.draft(partition))
     }
 
     async fn step(&mut self, partition: &Rc<Partition>) -> Next {
         if self.epoch != partition.leads_in() {
-            if self.epoch.is_some() && partition.comparison() == Comparison::Differs {
+            if self.epoch.is_some() && partition.tier().comparison() == Comparison::Differs {
                 // A deposed leader may have seen the uploads of its successor.
-                partition.set_comparison(Comparison::Pending);
+                partition.tier().set_comparison(Comparison::Pending);
             }
             let (shard, progress) = (Rc::clone(&self.shard), Rc::clone(&self.progress));
             *self = Self::new(shard, progress, self.first_serial);
@@ -136,16 +137,16 @@ impl Uploader {
             self.progress.oldest.set(None);
             self.progress.failure.take();
         }
-        self.shard.start_verification(partition);
-        let rejects = self.shard.guard_disk(partition, &self.progress);
+        self.shard.uploads().start_verification(partition);
+        let rejects = self.shard.uploads().guard_disk(partition, &self.progress);
         let Some(epoch) = self.epoch else {
             follow_switching_off(partition);
             return Next::Wait(None);
         };
         if partition.log().tier().has_records()
             && partition.log().settings().tiers()
-            && !partition.holds_evictions()
-            && let Some(reason) = self.shard.store_rejection()
+            && !partition.tier().holds_evictions()
+            && let Some(reason) = self.shard.tiering().store_rejection()
         {
             // An idle partition makes no request of its own that could fail.
             return self.report(partition, Err(BacklogCause::Stopped(reason)));
@@ -180,12 +181,12 @@ impl Uploader {
         let guard = async {
             while partition.ended_with().is_none() {
                 sleep(pause).await;
-                shard.guard_disk(partition, &progress);
+                shard.uploads().guard_disk(partition, &progress);
             }
             pending().await
         };
         let turn = async {
-            let _turn = reserve(&shard.uploads().turns, 1).await;
+            let _turn = reserve(&shard.uploads().state().turns, 1).await;
             match partition.leads_in() == Some(epoch) {
                 true => Box::pin(self.turn(partition, epoch)).await,
                 false => Ok(()),
@@ -206,12 +207,12 @@ impl Uploader {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
         // A hold outlasts a restart or a change of leader, and ends with a successful turn.
-        let is_held = partition.holds_evictions() && log.settings().tiers();
+        let is_held = partition.tier().holds_evictions() && log.settings().tiers();
         let needs_repair = self.progress.repair.get().is_some();
         if is_held || needs_repair || self.expires || self.is_head_outdated(partition) {
             return Some(IMMEDIATELY);
         }
-        let grace = self.shard.tier_settings().trash_grace;
+        let grace = self.shard.tiering().settings().trash_grace;
         let head = match self
             .term
             .as_ref()
@@ -231,15 +232,15 @@ impl Uploader {
         self.progress.failure.replace(result.clone().err());
         let Err(cause) = result else {
             self.backoff = Duration::ZERO;
-            partition.hold_evictions(false);
+            partition.tier().hold_evictions(false);
             return Next::Continue;
         };
         if matches!(cause, BacklogCause::Stopped(_)) {
             // The bucket may no longer have what the last known head names.
-            partition.hold_evictions(true);
+            partition.tier().hold_evictions(true);
             self.term = None;
         }
-        self.shard.uploads().warn(partition, &cause);
+        self.shard.uploads().state().warn(partition, &cause);
         let pause = self.longest_pause();
         self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_PAUSES);
         let percent = 50 + (random() % 50) as u32;
@@ -260,7 +261,8 @@ impl Uploader {
 
     fn longest_pause(&self) -> Duration {
         self.shard
-            .tier_settings()
+            .tiering()
+            .settings()
             .upload_interval
             .clamp(MIN_PAUSE, CHECK_PAUSE)
     }

@@ -24,7 +24,7 @@ impl Uploader {
     ) -> Result<(), BacklogCause> {
         let repair = self.progress.repair.take();
         let is_off = self.switch_off_locally(partition).await?;
-        let bucket = self.shard.bucket().ok_or_else(|| {
+        let bucket = self.shard.tiering().bucket().ok_or_else(|| {
             BacklogCause::Store("this broker has no remote.storage.url".to_owned())
         })?;
         let keeps = repair != Some(StoreRepair::Head);
@@ -38,7 +38,7 @@ impl Uploader {
         if is_off && !partition.log().settings().tiers() && !term.writer.draft().entries.is_empty()
         {
             // If tiering is switched on before the commit, the known head must permit no eviction.
-            partition.hold_evictions(true);
+            partition.tier().hold_evictions(true);
             partition.log().store_hold().await.map_err(log_failure)?;
             term.writer.restart_at(partition.log_start());
         }
@@ -49,10 +49,11 @@ impl Uploader {
 
     /// Returns when a changed head may be committed.
     pub(super) fn commit_due(&self, partition: &Partition) -> Timestamp {
-        match self.shard.disk_level(partition.id()) {
-            DiskLevel::Normal => {
-                after(self.last_commit, self.shard.tier_settings().commit_interval)
-            }
+        match self.shard.uploads().disk_level(partition.id()) {
+            DiskLevel::Normal => after(
+                self.last_commit,
+                self.shard.tiering().settings().commit_interval,
+            ),
             DiskLevel::Filling | DiskLevel::AtLimit => IMMEDIATELY,
         }
     }
@@ -72,7 +73,7 @@ impl Uploader {
         };
         self.expires = expired.is_err();
         term.writer.trim(bucket, partition.log_start()).await?;
-        if !self.backoff.is_zero() || partition.holds_evictions() {
+        if !self.backoff.is_zero() || partition.tier().holds_evictions() {
             // The head is small, so it tests the store before the log is read again. A hold ends
             // with this turn, so an emptied head cannot wait for the commit interval.
             self.commit(partition, bucket, term).await?;
@@ -81,7 +82,7 @@ impl Uploader {
             && let Err(cause) = Box::pin(self.repair_object(partition, bucket, term, offset)).await
         {
             // The eviction that waits for the object reports it, and repeats the request.
-            self.shard.uploads().warn(partition, &cause);
+            self.shard.uploads().state().warn(partition, &cause);
         }
         let uploaded = self.upload(partition, bucket, term).await;
         if is_planted(Planted::EvictionBeforeHead) {
@@ -107,11 +108,14 @@ impl Uploader {
         if clock::timestamp() < self.next_deletion {
             return Ok(0);
         }
-        let cutoff = before(clock::timestamp(), self.shard.tier_settings().trash_grace);
+        let cutoff = before(
+            clock::timestamp(),
+            self.shard.tiering().settings().trash_grace,
+        );
         match term.writer.empty_trash(bucket, cutoff).await {
             Err(error @ TierError::Bucket(_)) => {
                 self.next_deletion = after(clock::timestamp(), self.deletion_pause());
-                self.shard.uploads().warn(partition, &error.into());
+                self.shard.uploads().state().warn(partition, &error.into());
                 Ok(0)
             }
             result => result,
@@ -148,6 +152,7 @@ impl Uploader {
         }
         let start = self
             .shard
+            .tiering()
             .highest_local_start(partition)
             .await
             .ok_or_else(|| {

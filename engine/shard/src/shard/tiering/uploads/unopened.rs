@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_model::LogId;
 use millrace_runtime::sleep;
 
-use super::reserve;
+use super::{Uploads, reserve};
 use crate::shard::Shard;
 use crate::shard::maintenance::keep_unopened;
 use crate::tasks;
@@ -30,33 +30,33 @@ impl UnopenedLogs {
     }
 }
 
-impl Shard {
+impl Uploads<'_> {
     /// Returns the size of the tiered logs that may have a backlog and have not been opened.
-    pub fn unopened_backlog_bytes(&self) -> u64 {
-        let mut logs = self.uploads().unopened.0.borrow_mut();
+    pub fn unopened_backlog_bytes(self) -> u64 {
+        let mut logs = self.state().unopened.0.borrow_mut();
         logs.retain(|log, _| self.has_unknown_backlog(*log));
         logs.values().sum()
     }
 
     /// Counts the closed tiered logs among `logs` as backlog, and opens them one at a time.
-    pub(in crate::shard) fn find_backlogs(self: &Rc<Self>, mut logs: Vec<LogId>) {
+    pub(in crate::shard) fn find_backlogs(self, mut logs: Vec<LogId>) {
         logs.retain(|log| self.has_unknown_backlog(*log));
         if !logs.is_empty() {
             let sizes = logs.iter().map(|log| (*log, UNMEASURED_BYTES));
-            self.uploads().unopened.0.borrow_mut().extend(sizes);
-            tasks::background(open_all(Rc::clone(self), logs));
+            self.state().unopened.0.borrow_mut().extend(sizes);
+            tasks::background(open_all(self.shard.to_rc(), logs));
         }
     }
 
-    fn has_unknown_backlog(&self, log: LogId) -> bool {
-        self.is_only_tiered_replica(log) && self.open_partition(log).is_none()
+    fn has_unknown_backlog(self, log: LogId) -> bool {
+        self.is_only_tiered_replica(log) && self.shard.open_partition(log).is_none()
     }
 }
 
 async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
     shard.joined().wait().await;
-    let sizes = &shard.uploads().unopened.0;
-    let _alone = reserve(&shard.uploads().openings, 1).await;
+    let sizes = &shard.uploads().state().unopened.0;
+    let _alone = reserve(&shard.uploads().state().openings, 1).await;
     for &log in &logs {
         let bytes = shard.disk_bytes(log).await.unwrap_or(0);
         sizes
@@ -65,7 +65,7 @@ async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
             .and_modify(|it| *it = bytes.max(UNMEASURED_BYTES));
     }
     for log in logs {
-        if shard.draining().raised().is_none() && shard.has_unknown_backlog(log) {
+        if shard.draining().raised().is_none() && shard.uploads().has_unknown_backlog(log) {
             Box::pin(keep_unopened(&shard, log)).await;
             sleep(PAUSE).await;
         }

@@ -16,7 +16,7 @@ use millrace_tier::{
     load_frame_header, load_head, verify_object,
 };
 
-use super::reserve;
+use super::{Uploads, reserve};
 use crate::partition::{BacklogCause, Comparison, Partition, StoreRepair, UploadProgress};
 use crate::shard::Shard;
 use crate::{clock, join, tasks};
@@ -28,16 +28,16 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The number of a partition's objects that are checked at a time.
 const CONCURRENT_OBJECTS: usize = 8;
 
-impl Shard {
+impl Uploads<'_> {
     /// Starts a task if a comparison or an eviction is waiting and none is running.
-    pub(in crate::shard) fn start_verification(self: &Rc<Self>, partition: &Rc<Partition>) {
-        if let Some(progress) = partition.upload_progress()
+    pub(in crate::shard) fn start_verification(self, partition: &Rc<Partition>) {
+        if let Some(progress) = partition.tier().upload_progress()
             && needs_verification(partition)
-            && let Some(bucket) = self.bucket()
+            && let Some(bucket) = self.shard.tiering().bucket()
             && !progress.is_verifying.replace(true)
         {
             let task = run(
-                Rc::clone(self),
+                self.shard.to_rc(),
                 bucket,
                 Rc::downgrade(partition),
                 Rc::clone(progress),
@@ -47,8 +47,8 @@ impl Shard {
     }
 
     /// Returns whether this cluster wrote the head, possibly before it lost its quorum, and has not purged it.
-    pub(super) fn owns_head(&self, head: &Head) -> bool {
-        let cluster = self.metadata.cluster();
+    pub(super) fn owns_head(self, head: &Head) -> bool {
+        let cluster = self.shard.metadata.cluster();
         let mut founding_ids = cluster
             .founding_id()
             .into_iter()
@@ -59,7 +59,7 @@ impl Shard {
     /// Returns the first of a log's `offsets` that has no intact copy in the store, and the reason.
     /// Waits while the store is unavailable.
     pub(in crate::shard) async fn first_unstored(
-        &self,
+        self,
         log: LogId,
         mut offsets: Range<Offset>,
     ) -> Option<(Offset, TierError)> {
@@ -69,19 +69,30 @@ impl Shard {
         let mut backoff = MIN_BACKOFF;
         while !offsets.is_empty() {
             let check = async {
-                let _permit = reserve(&self.uploads().restart_checks, 1).await;
+                let _permit = reserve(&self.state().restart_checks, 1).await;
                 let at_start = |error| (offsets.start, error);
-                let bucket = self.bucket().ok_or_else(|| at_start(missing()))?;
+                let bucket = self
+                    .shard
+                    .tiering()
+                    .bucket()
+                    .ok_or_else(|| at_start(missing()))?;
                 let head = load_head(&*bucket, log, Priority::Upload).await;
                 let head = head.map_err(at_start)?;
                 let head = head.filter(|it| self.owns_head(it) && it.tiered_end >= offsets.end);
                 let head = head.ok_or_else(|| at_start(missing()))?;
-                check_next_objects(self, &*bucket, &head, offsets.clone(), CONCURRENT_OBJECTS).await
+                check_next_objects(
+                    self.shard,
+                    &*bucket,
+                    &head,
+                    offsets.clone(),
+                    CONCURRENT_OBJECTS,
+                )
+                .await
             };
             match check.await {
                 Ok(checked) => (offsets.start, backoff) = (checked, MIN_BACKOFF),
                 Err((at, error @ TierError::Bucket(_))) => {
-                    if self.uploads().is_warning_due() {
+                    if self.state().is_warning_due() {
                         millrace_log::warn!(%log, %error, "a replica keeps its outdated log until it has found the records in remote storage");
                     }
                     sleep(backoff).await;
@@ -95,14 +106,14 @@ impl Shard {
 
     /// Validates the part of an object that contains `offsets`, within the shard's download limit.
     pub(super) async fn check_object(
-        &self,
+        self,
         bucket: &dyn Bucket,
         log: LogId,
         entry: &Entry,
         offsets: Range<Offset>,
     ) -> Result<(), TierError> {
         let bytes = entry.bytes.min(VERIFY_BYTES) as usize;
-        let _memory = reserve(&self.uploads().downloads, bytes).await;
+        let _memory = reserve(&self.state().downloads, bytes).await;
         Box::pin(verify_object(bucket, log, entry, offsets)).await
     }
 }
@@ -114,7 +125,7 @@ fn needs_verification(partition: &Partition) -> bool {
 
 /// The first leader of a partition has no predecessor whose uploads it could lack.
 fn needs_comparison(partition: &Partition) -> bool {
-    partition.comparison() == Comparison::Pending
+    partition.tier().comparison() == Comparison::Pending
         && partition.leads_in() > Some(LeaderEpoch(0))
         && partition.log().settings().tiers()
 }
@@ -132,7 +143,7 @@ async fn run(
             Ok(())
         };
         let attempt = async {
-            let _permit = shard.verification_permit().await;
+            let _permit = shard.uploads().verification_permit().await;
             if needs_comparison(&partition) {
                 let epoch = partition.leads_in();
                 let head = Box::pin(load_checked_head(&*bucket, &partition)).await?;
@@ -145,10 +156,10 @@ async fn run(
             result
         };
         if let Err(cause) = or(ended, attempt).await {
-            shard.uploads().warn(&partition, &cause);
+            shard.uploads().state().warn(&partition, &cause);
             drop(partition);
             sleep(backoff).await;
-            let longest = shard.tier_settings().upload_interval;
+            let longest = shard.tiering().settings().upload_interval;
             backoff = longest.min(backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         }
     }
@@ -168,7 +179,7 @@ async fn load_checked_head(
         Err(error) => matches!(error, TierError::Damaged { .. }),
     };
     if needs_repair {
-        partition.request_store_repair(StoreRepair::Head);
+        partition.tier().request_store_repair(StoreRepair::Head);
     }
     result
 }
@@ -189,7 +200,7 @@ async fn confirm_eviction(
     let head = head.ok_or_else(|| TierError::Missing {
         key: keys::head(id),
     })?;
-    if !shard.owns_head(&head) || head.tiered_end < end {
+    if !shard.uploads().owns_head(&head) || head.tiered_end < end {
         return Err(BacklogCause::Stopped(format!(
             "the records before offset {end} are not evicted, because the store no longer lists them for this cluster"
         )));
@@ -209,7 +220,9 @@ async fn confirm_eviction(
             Err((at, error)) => {
                 if !matches!(error, TierError::Bucket(_)) {
                     *suspect = Some(at);
-                    partition.request_store_repair(StoreRepair::Object(at));
+                    partition
+                        .tier()
+                        .request_store_repair(StoreRepair::Object(at));
                 }
                 return Err(error.into());
             }
@@ -249,7 +262,9 @@ async fn check_next_objects(
         };
         let part = next..offsets.end;
         checks.push(async move {
-            let checked = shard.check_object(bucket, head.log, &entry, part.clone());
+            let checked = shard
+                .uploads()
+                .check_object(bucket, head.log, &entry, part.clone());
             checked.await.map_err(|error| (part.start, error))
         });
         next = entry.end;
@@ -270,13 +285,13 @@ pub(super) async fn compare(
     epoch: Option<LeaderEpoch>,
 ) -> Result<Comparison, TierError> {
     // The claim reports a missing or foreign head.
-    let comparison = match head.filter(|it| shard.owns_head(it)) {
+    let comparison = match head.filter(|it| shard.uploads().owns_head(it)) {
         Some(head) if partition.log().accepted_end() < head.tiered_end => Comparison::Differs,
         Some(head) if has_diverged(bucket, &head, partition).await? => Comparison::Differs,
         _ => Comparison::Matches,
     };
     if partition.leads_in() == epoch {
-        partition.set_comparison(comparison);
+        partition.tier().set_comparison(comparison);
     }
     Ok(comparison)
 }

@@ -92,7 +92,7 @@ impl Uploader {
                 break;
             };
             if let Some(bytes) = pass.next_upload() {
-                self.shard.copy_quota(bytes).await;
+                self.shard.tiering().copy_quota(bytes).await;
             }
             let rules = TombstoneRules {
                 now: clock::timestamp(),
@@ -135,7 +135,7 @@ impl Uploader {
             let end = plan::eligible_end(writer.draft(), &log.settings(), now);
             let limits = PassLimits {
                 key_memory: key_memory(&self.shard),
-                object_bytes: self.shard.tier_settings().object_bytes,
+                object_bytes: self.shard.tiering().settings().object_bytes,
             };
             state.pass = Some(Box::new(Pass::start(writer, end, limits)));
         }
@@ -151,7 +151,9 @@ impl Uploader {
         if let Some(pass) = &state.pass
             && matches!(error, TierError::Missing { .. } | TierError::Damaged { .. })
         {
-            partition.request_store_repair(StoreRepair::Object(pass.next_read()));
+            partition
+                .tier()
+                .request_store_repair(StoreRepair::Object(pass.next_read()));
         }
         state.failures += 1;
         let is_abandoned = state.failures >= MAX_FAILURES;
@@ -204,6 +206,7 @@ impl Ticket {
         let (shard, progress) = (Rc::clone(&uploader.shard), Rc::clone(&uploader.progress));
         shard
             .uploads()
+            .state()
             .compactions
             .borrow_mut()
             .push_back(Rc::clone(&progress));
@@ -211,7 +214,7 @@ impl Ticket {
     }
 
     fn is_first(&self) -> bool {
-        let queue = self.shard.uploads().compactions.borrow();
+        let queue = self.shard.uploads().state().compactions.borrow();
         queue
             .front()
             .is_some_and(|first| Rc::ptr_eq(first, &self.progress))
@@ -220,7 +223,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut queue = self.shard.uploads().compactions.borrow_mut();
+        let mut queue = self.shard.uploads().state().compactions.borrow_mut();
         queue.retain(|progress| !Rc::ptr_eq(progress, &self.progress));
         if let Some(first) = queue.front() {
             first.wake.notify();

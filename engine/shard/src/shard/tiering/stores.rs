@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use millrace_runtime::{now, sleep};
 use millrace_tier::{Bucket, StoreStatus};
 
-use super::Shard;
+use super::Tiering;
 
 const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
@@ -58,28 +58,34 @@ pub struct TierSettings {
     pub list_offsets_timeout: Duration,
 }
 
-impl Shard {
+impl Tiering<'_> {
     /// Returns the cluster's own store, if this broker has one.
-    pub fn bucket(&self) -> Option<Rc<dyn Bucket>> {
-        self.stores.own.clone()
+    pub fn bucket(self) -> Option<Rc<dyn Bucket>> {
+        self.state().stores.own.clone()
     }
 
     /// Returns the read-only store with this name in `remote.storage.sources`.
-    pub fn source_bucket(&self, name: &str) -> Option<Rc<dyn Bucket>> {
-        let source = self.stores.sources.iter().find(|(it, _)| it == name);
+    pub fn source_bucket(self, name: &str) -> Option<Rc<dyn Bucket>> {
+        let source = self
+            .state()
+            .stores
+            .sources
+            .iter()
+            .find(|(it, _)| it == name);
         source.map(|(_, bucket)| Rc::clone(bucket))
     }
 
     /// Returns the broker-wide status of each store, the cluster's own first.
-    pub fn store_statuses(&self) -> Vec<StoreStatus> {
-        (self.stores.statuses)()
+    pub fn store_statuses(self) -> Vec<StoreStatus> {
+        (self.state().stores.statuses)()
     }
 
     /// Returns the settings of tiered storage, which can change while the broker runs.
-    pub fn tier_settings(&self) -> TierSettings {
-        let config = self.config();
+    pub fn settings(self) -> TierSettings {
+        let config = self.shard.config();
         let dynamic = |name| {
-            self.metadata
+            self.shard
+                .metadata
                 .broker_setting(name)
                 .map(Duration::from_millis)
         };
@@ -100,18 +106,18 @@ impl Shard {
     }
 
     /// Waits until the broker's quota allows an upload, and charges it.
-    pub async fn copy_quota(&self, bytes: u64) {
-        self.charge_store_quota(&self.stores.quotas.copy, COPY_RATE, bytes)
+    pub async fn copy_quota(self, bytes: u64) {
+        self.charge_store_quota(&self.state().stores.quotas.copy, COPY_RATE, bytes)
             .await;
     }
 
     /// Waits until the broker's quota allows a read from a store, and charges it.
-    pub async fn fetch_quota(&self, bytes: u64) {
-        self.charge_store_quota(&self.stores.quotas.fetch, FETCH_RATE, bytes)
+    pub async fn fetch_quota(self, bytes: u64) {
+        self.charge_store_quota(&self.state().stores.quotas.fetch, FETCH_RATE, bytes)
             .await;
     }
 
-    async fn charge_store_quota(&self, debt: &Mutex<Debt>, setting: &str, bytes: u64) {
+    async fn charge_store_quota(self, debt: &Mutex<Debt>, setting: &str, bytes: u64) {
         let Some(mut rate) = self.store_rate(setting) else {
             return;
         };
@@ -130,9 +136,20 @@ impl Shard {
     }
 
     /// Returns a quota in bytes per second, or `None` if it is unlimited.
-    fn store_rate(&self, setting: &str) -> Option<u64> {
-        let configured = || self.config().settings_of_kafka.get(setting)?.parse().ok();
-        let rate = self.metadata.broker_setting(setting).or_else(configured);
+    fn store_rate(self, setting: &str) -> Option<u64> {
+        let configured = || {
+            self.shard
+                .config()
+                .settings_of_kafka
+                .get(setting)?
+                .parse()
+                .ok()
+        };
+        let rate = self
+            .shard
+            .metadata
+            .broker_setting(setting)
+            .or_else(configured);
         rate.filter(|rate| (1..i64::MAX as u64).contains(rate))
     }
 }

@@ -8,37 +8,40 @@ use std::time::Duration;
 use millrace_model::{LogId, Offset};
 use millrace_tier::Bucket;
 
-use super::Shard;
+use super::Tiering;
 use crate::partition::{PendingCheck, RemoteReadFailure, RemoteReadStats, RemoteStores};
+use crate::shard::Shard;
 
-impl Shard {
+impl Tiering<'_> {
     /// Returns this shard's totals of reads from object stores.
-    pub fn remote_read_stats(&self) -> RemoteReadStats {
-        self.replicas
+    pub fn remote_read_stats(self) -> RemoteReadStats {
+        self.shard
+            .replicas
             .get()
             .map(|it| it.remote.stats())
             .unwrap_or_default()
     }
 
     /// Returns this shard's partitions whose readers wait for a failing store or object.
-    pub fn remote_read_failures(&self) -> Vec<RemoteReadFailure> {
-        self.replicas
+    pub fn remote_read_failures(self) -> Vec<RemoteReadFailure> {
+        self.shard
+            .replicas
             .get()
             .map(|it| it.remote.failures())
             .unwrap_or_default()
     }
 
     /// Returns whether a read on this broker can wait for an object store.
-    pub fn has_stores(&self) -> bool {
-        self.stores.own.is_some() || !self.stores.sources.is_empty()
+    pub fn has_stores(self) -> bool {
+        self.state().stores.own.is_some() || !self.state().stores.sources.is_empty()
     }
 }
 
 impl RemoteStores for Weak<Shard> {
     fn bucket(&self, source: Option<&str>) -> Option<Rc<dyn Bucket>> {
         match source {
-            Some(name) => self.upgrade()?.source_bucket(name),
-            None => self.upgrade()?.bucket(),
+            Some(name) => self.upgrade()?.tiering().source_bucket(name),
+            None => self.upgrade()?.tiering().bucket(),
         }
     }
 
@@ -46,7 +49,7 @@ impl RemoteStores for Weak<Shard> {
         let shard = self.upgrade();
         Box::pin(async move {
             if let Some(shard) = shard {
-                shard.fetch_quota(bytes).await;
+                shard.tiering().fetch_quota(bytes).await;
             }
         })
     }
@@ -55,7 +58,7 @@ impl RemoteStores for Weak<Shard> {
         let shard = self.upgrade();
         Box::pin(async move {
             match shard {
-                Some(shard) => shard.first_unstored(log, offsets).await,
+                Some(shard) => shard.uploads().first_unstored(log, offsets).await,
                 None => std::future::pending().await,
             }
         })
@@ -63,11 +66,11 @@ impl RemoteStores for Weak<Shard> {
 
     fn read_timeout(&self) -> Duration {
         self.upgrade()
-            .map_or(Duration::ZERO, |it| it.tier_settings().read_timeout)
+            .map_or(Duration::ZERO, |it| it.tiering().settings().read_timeout)
     }
 
     fn poll_interval(&self) -> Duration {
         self.upgrade()
-            .map_or(Duration::ZERO, |it| it.tier_settings().poll_interval)
+            .map_or(Duration::ZERO, |it| it.tiering().settings().poll_interval)
     }
 }
