@@ -352,9 +352,10 @@ impl Policy {
             return self.past.clear();
         }
         let writes = self.sum(|slot| u64::from(slot.writes + slot.journal_writes));
-        let seconds = self.past.len() as f64 / SLOTS_PER_SECOND;
+        // Most shards report one slot late, so the first slot of a load lacks their writes.
+        let first_writes = u64::from(self.past[0].writes + self.past[0].journal_writes);
         let activation = Activation {
-            operations: writes as f64 / seconds,
+            operations: (writes - first_writes) as f64 * SLOTS_PER_SECOND / (SLOTS - 1) as f64,
             quiet: 0,
             slots_left: None,
         };
