@@ -1,29 +1,24 @@
 //! A store in a directory, which several processes may share.
 //!
-//! An object is the file `<root>/<key>`. It is written and synced in `.staging`, renamed under a
-//! lock in `.locks` if its condition holds, and acknowledged when its directories are synced.
+//! An object is the file `<root>/<key>`. It is written and synced in `.staging`, renamed under the
+//! key's lock if its condition holds, and acknowledged when its directories are synced.
 //! The root is never created: if it is missing, the store is unavailable rather than empty.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use millrace_tier::{BucketError, Condition, Listed, Object, Version};
 use tokio::sync::Semaphore;
 
-const STAGING: &str = ".staging";
-const LOCKS: &str = ".locks";
+use crate::directory_lock::{self, Change};
 
-/// The number of lock files. All processes must map a key to the same one.
-const LOCK_FILES: u64 = 256;
-
-/// A lock is held only for a comparison and a rename, unless its holder is frozen.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const STAGING: &str = ".staging";
 
 /// The maximum number of threads that a hung file system can block.
 const THREADS: usize = 16;
@@ -56,15 +51,9 @@ impl Directory {
     ) -> Result<Version, BucketError> {
         let key = key.to_owned();
         let stored = self.run(move |root| {
-            let staged = create_parents(root, &format!("{STAGING}/{:016x}", crate::random()))?;
-            let stored = stage(&staged, &parts).and_then(|version| {
-                Ok(publish(root, &staged, &key, &condition)?.then_some(version))
-            });
-            if !matches!(stored, Ok(Some(_))) {
-                // `remove_abandoned` removes the file if this fails.
-                let _ = fs::remove_file(staged);
-            }
-            stored
+            let change = Change::new(root, &key)?;
+            let version = stage(&change.staged(), &parts)?;
+            Ok(publish(root, change, &key, &condition)?.then_some(version))
         });
         stored.await?.ok_or(BucketError::ConditionFailed)
     }
@@ -102,8 +91,7 @@ impl Directory {
         self.run(move |root| {
             for siblings in keys.chunk_by(|a, b| parents(a).next() == parents(b).next()) {
                 for key in siblings {
-                    let _lock = lock(root, key)?;
-                    existing(fs::remove_file(root.join(key)))?;
+                    directory_lock::remove(root, key)?;
                 }
                 for parent in parents(&siblings[0]) {
                     // This fails unless the directory is empty.
@@ -116,13 +104,16 @@ impl Directory {
         .await
     }
 
-    /// Removes the files that crashed writers have left in `.staging`.
+    /// Removes the files and locks that crashed writers have left in `.staging`.
     pub(crate) async fn remove_abandoned(&self) -> Result<(), BucketError> {
         self.run(|root| {
             for entry in fs::read_dir(root.join(STAGING))?.flatten() {
                 let modified = existing(entry.metadata().and_then(|it| it.modified()))?;
                 if modified.and_then(|it| it.elapsed().ok()) > Some(ABANDONED) {
-                    existing(fs::remove_file(entry.path()))?;
+                    existing(match entry.file_type()?.is_dir() {
+                        true => fs::remove_dir_all(entry.path()),
+                        false => fs::remove_file(entry.path()),
+                    })?;
                 }
             }
             Ok(())
@@ -167,40 +158,25 @@ fn stage(path: &Path, parts: &[Bytes]) -> io::Result<Version> {
 }
 
 /// Renames a staged file to its key. Returns false if the condition does not hold.
-fn publish(root: &Path, staged: &Path, key: &str, condition: &Condition) -> io::Result<bool> {
-    let lock = lock(root, key)?;
+fn publish(
+    root: &Path,
+    mut change: Change<'_>,
+    key: &str,
+    condition: &Condition,
+) -> io::Result<bool> {
+    change.lock()?;
     let holds = match (condition, existing(File::open(root.join(key)))?) {
         (Condition::None, _) | (Condition::Absent, None) => true,
         (Condition::Matches(expected), Some(file)) => version(&file)? == *expected,
         _ => false,
     };
     if holds {
-        // A concurrent deletion may remove an empty parent, in which case the request is retried.
-        fs::rename(staged, create_parents(root, key)?)?;
+        change.publish()?;
     }
-    drop(lock);
+    drop(change);
     // After a failed condition, the caller may rely on an earlier attempt of the same write.
     sync_parents(root, key)?;
     Ok(holds)
-}
-
-fn lock(root: &Path, key: &str) -> io::Result<File> {
-    let name = format!("{LOCKS}/{}", fnv(key.as_bytes()) % LOCK_FILES);
-    let file = File::options()
-        .append(true)
-        .create(true)
-        .open(create_parents(root, &name)?)?;
-    let start = Instant::now();
-    loop {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(TryLockError::Error(error)) => return Err(error),
-            Err(_) if start.elapsed() > LOCK_TIMEOUT => {
-                return Err(io::Error::other(format!("another writer holds {name}")));
-            }
-            Err(_) => std::thread::sleep(Duration::from_millis(2)),
-        }
-    }
 }
 
 /// Lists up to `limit` entries. As in a bucket, a directory exists only if it has an object.
@@ -249,7 +225,7 @@ fn parents(key: &str) -> impl DoubleEndedIterator<Item = &str> {
 }
 
 /// Creates the directories of a key below the root, and returns the key's path.
-fn create_parents(root: &Path, key: &str) -> io::Result<PathBuf> {
+pub(crate) fn create_parents(root: &Path, key: &str) -> io::Result<PathBuf> {
     for parent in parents(key).rev() {
         match fs::create_dir(root.join(parent)) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -269,7 +245,7 @@ fn sync_parents(root: &Path, key: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -277,7 +253,7 @@ fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Computes FNV-1a, which is the same in every release.
-fn fnv(bytes: &[u8]) -> u64 {
+pub(crate) fn fnv(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     })

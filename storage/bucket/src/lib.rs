@@ -7,6 +7,7 @@
 mod checksums;
 mod credentials;
 mod directory;
+mod directory_lock;
 mod health;
 mod options;
 mod probe;

@@ -222,15 +222,7 @@ fn a_topic_is_restored_while_a_broker_is_silent() {
     let described = parse(&cluster.run(1, "cluster describe", "").unwrap());
     let controller = usize::try_from(described["controller"].as_u64().unwrap()).unwrap();
     let silent = controller % 3 + 1;
-    // A broker that freezes with a lock of the directory would make the store unavailable too.
-    let locks = Vec::from_iter((0..256).map(|index| {
-        let file = std::fs::File::create(store.path().join(format!(".locks/{index}"))).unwrap();
-        file.lock().unwrap();
-        file
-    }));
     cluster.signal(silent, "-STOP");
-    eventually("the broker to freeze", || cluster.is_frozen(silent));
-    drop(locks);
     let restored = cluster.run(controller, "storage restore-topic t", "");
     cluster.signal(silent, "-KILL");
     restored.unwrap();

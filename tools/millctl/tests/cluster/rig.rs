@@ -277,12 +277,6 @@ impl Cluster {
         assert!(sent.unwrap().success());
     }
 
-    /// Returns whether SIGSTOP has stopped the broker's main thread, and so reached all others.
-    pub(crate) fn is_frozen(&self, broker: usize) -> bool {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.broker(broker).pid));
-        status.unwrap().contains("State:\tT")
-    }
-
     /// A metric of a broker, over its shards.
     pub(crate) fn metric(&self, broker: usize, name: &str) -> u64 {
         let mut stream = TcpStream::connect(self.broker(broker).http).unwrap();
