@@ -132,15 +132,22 @@ impl Disk for FileDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> Result<OpenFile, DiskError> {
-        let open = pin!(millrace_runtime::open(path, self.access(mode)));
-        let opened = transfer_in(self.queue.as_ref(), open).await;
-        let handle = opened.map_err(|source| error("open", path, source))?;
-        Ok(OpenFile {
-            handle,
-            path: path.to_owned(),
-            syncs_each_write: self.syncs_each_write(mode),
-            queue: self.queue.clone(),
-        })
+        let mut may_repeat = matches!(mode, OpenMode::Read);
+        loop {
+            let open = pin!(millrace_runtime::open(path, self.access(mode)));
+            let opened = transfer_in(self.queue.as_ref(), open).await;
+            let handle = opened.map_err(|source| error("open", path, source))?;
+            let file = OpenFile {
+                handle,
+                path: path.to_owned(),
+                syncs_each_write: self.syncs_each_write(mode),
+                queue: self.queue.clone(),
+            };
+            // If the file was removed while it was being opened, `reclaim` may truncate it.
+            if !std::mem::take(&mut may_repeat) || file.stat().is_ok_and(|it| it.st_nlink > 0) {
+                return Ok(file);
+            }
+        }
     }
 
     async fn apart<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -265,15 +272,18 @@ impl OpenFile {
         Ok(buffer.freeze(got))
     }
 
-    fn stat_len(&self) -> io::Result<u64> {
+    fn stat(&self) -> io::Result<libc::stat> {
         let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
         // SAFETY: the descriptor is open as long as `self`, and `stat` is valid for one write.
         if unsafe { libc::fstat(self.handle.as_raw_fd(), stat.as_mut_ptr()) } != 0 {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: fstat succeeded, so it filled `stat` in.
-        let stat = unsafe { stat.assume_init() };
-        u64::try_from(stat.st_size).map_err(|_| io::ErrorKind::InvalidData.into())
+        Ok(unsafe { stat.assume_init() })
+    }
+
+    fn stat_len(&self) -> io::Result<u64> {
+        u64::try_from(self.stat()?.st_size).map_err(|_| io::ErrorKind::InvalidData.into())
     }
 
     fn error(&self, operation: &'static str, source: io::Error) -> DiskError {
