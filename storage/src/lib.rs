@@ -52,7 +52,9 @@ pub use error::{AppendError, ChangeError, Latch, LogProblem, OpenError, ReadErro
 pub use frame_headers::find_frame_headers;
 pub use high_watermarks::HighWatermarks;
 pub use index::IndexEntry;
-pub use journal::{JournalDrained, JournalPlan, JournalReport, JournalStats, SharedJournal};
+pub use journal::{
+    JournalDrained, JournalGrowth, JournalPlan, JournalReport, JournalStats, SharedJournal,
+};
 pub use layout::{LOGS_DIR, MOVING_SUFFIX, log_id};
 pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{

@@ -7,15 +7,18 @@ use millrace_model::{Frame, LeaderEpoch, LogId, Offset, PartitionId, TopicSettin
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::disk::{BLOCK_LEN, Disk as _, Durability, File as _, OpenMode};
 use millrace_storage::{
-    CopyRequest, JournalDrained, JournalPlan, Latch, Log, SharedJournal, Storage, StorageLimits,
+    CopyRequest, JournalDrained, JournalGrowth, JournalPlan, Latch, Log, SharedJournal, Storage,
+    StorageLimits,
 };
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 use support::{ID, Machine, append, expected, now, small};
 
 const PLAN: JournalPlan = JournalPlan {
     chunk_blocks: 8,
     chunks: 3,
+    growth: None,
     id: 77,
     epoch: 1,
 };
@@ -63,6 +66,32 @@ fn recovered(machine: &Machine, seed: u64) -> (Machine, Log<MemoryDisk>) {
     open_journal(&machine);
     let (log, _) = machine.open();
     (machine, log)
+}
+
+#[test]
+fn a_new_journal_grows_until_its_deadline_or_maximum_size() {
+    for (seconds, max_blocks, blocks) in [(0, 87, 24), (3600, 87, 80), (3600, 0, 24)] {
+        let growth = Some(JournalGrowth {
+            max_bytes: max_blocks * BLOCK_LEN as u64,
+            deadline: Instant::now() + Duration::from_secs(seconds),
+            now: Instant::now,
+        });
+        let machine = Machine::new(1, small());
+        let (storage, plan) = (machine.storage.clone(), JournalPlan { growth, ..PLAN });
+        machine
+            .run(async move { storage.open_journal(0, &plan).await })
+            .unwrap();
+        let machine = after_crash(&machine, 2);
+        let log = journaled(&machine);
+        assert_eq!(machine.storage.journal_stats().unwrap().blocks, blocks);
+        // Wraps around the largest file.
+        for _ in 0..100 {
+            machine.write(&log);
+            journal(&machine, &log);
+            assert_eq!(log.ack_end(), log.accepted_end());
+        }
+        assert_eq!(recovered(&machine, 3).1.durable_end(), Offset(1000));
+    }
 }
 
 #[test]

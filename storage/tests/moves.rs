@@ -18,6 +18,7 @@ const ROOTS: [&str; 2] = ["/data", "/other"];
 const PLAN: JournalPlan = JournalPlan {
     chunk_blocks: 8,
     chunks: 3,
+    growth: None,
     id: 77,
     epoch: 1,
 };

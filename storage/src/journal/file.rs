@@ -10,6 +10,7 @@ use millrace_model::Timestamp;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 /// Directory of all journals, below the data directory.
 const JOURNALS_DIR: &str = "journal";
@@ -22,12 +23,33 @@ const PIECE_BLOCKS: u32 = 256;
 pub struct JournalPlan {
     /// The number of 4 KiB blocks in a chunk, which is the unit of reuse.
     pub chunk_blocks: u32,
-    /// Chunks in the file.
+    /// The minimum number of chunks in the file.
     pub chunks: u32,
+    /// Allows more chunks on a fast device.
+    pub growth: Option<JournalGrowth>,
     /// A random number that is unique to this journal file.
     pub id: u64,
     /// The start epoch, which increases with each broker start.
     pub epoch: u32,
+}
+
+/// The limits up to which chunks are added to a new journal. They are written one at a time, so
+/// other writers wait for at most one.
+#[derive(Clone, Copy, Debug)]
+pub struct JournalGrowth {
+    /// The maximum size of the file.
+    pub max_bytes: u64,
+    /// No chunk is started after this time.
+    pub deadline: Instant,
+    /// The clock of the deadline.
+    pub now: fn() -> Instant,
+}
+
+impl JournalGrowth {
+    fn next(self, shape: Shape) -> Option<Shape> {
+        Shape::new(shape.chunk_blocks, shape.chunks + 1)
+            .filter(|it| it.bytes() <= self.max_bytes && (self.now)() < self.deadline)
+    }
 }
 
 /// Adapts a file for the journal reader.
@@ -135,7 +157,7 @@ async fn create<D: Disk>(
     plan: &JournalPlan,
 ) -> Result<(), DiskError> {
     let (disk, path) = (&storage.disk, path(storage, name));
-    let shape = Shape::new(plan.chunk_blocks, plan.chunks).ok_or_else(|| DiskError {
+    let mut shape = Shape::new(plan.chunk_blocks, plan.chunks).ok_or_else(|| DiskError {
         operation: "create the journal",
         path: path.clone(),
         source: io::Error::new(io::ErrorKind::InvalidInput, "invalid journal lengths"),
@@ -146,6 +168,13 @@ async fn create<D: Disk>(
     remove(disk, &new).await?;
     let mode = OpenMode::CreateNew(Durability::OnSync);
     let file = disk.open(&new, mode).await?;
+    write_zeros(storage, &file, LABEL_BLOCKS + 1..shape.blocks()).await?;
+    while let Some(larger) = plan.growth.and_then(|it| it.next(shape)) {
+        write_zeros(storage, &file, shape.blocks()..larger.blocks()).await?;
+        // Otherwise, the time would be that of a cache.
+        file.sync().await?;
+        shape = larger;
+    }
     let label = Label { shape, id: plan.id };
     let empty = JournalWrite {
         closes: true,
@@ -155,21 +184,28 @@ async fn create<D: Disk>(
     bytes.extend(empty.alone(label.seed()));
     let page = storage.page_of(&bytes);
     file.write_at(&page, 0).await?;
-    // Submit all writes together. The journal is created when the device is busy, so sequential
-    // writes would each wait in its queue.
+    file.sync().await?;
+    disk.rename(&new, &path).await?;
+    disk.sync_dir(&dir).await
+}
+
+/// Submits all writes together. The journal is created when the device is busy, so sequential
+/// writes would each wait in its queue.
+async fn write_zeros<D: Disk>(
+    storage: &Shared<D>,
+    file: &D::File,
+    blocks: Range<u32>,
+) -> Result<(), DiskError> {
     let zeros = storage.page_of(&vec![0; PIECE_BLOCKS as usize * BLOCK_LEN]);
-    let start = LABEL_BLOCKS + 1;
-    let rest = (shape.blocks() - start) % PIECE_BLOCKS;
-    let last = shape.blocks() - rest;
-    let pieces = (start..last).step_by(PIECE_BLOCKS as usize);
+    let rest = (blocks.end - blocks.start) % PIECE_BLOCKS;
+    let last = blocks.end - rest;
+    let pieces = (blocks.start..last).step_by(PIECE_BLOCKS as usize);
     try_join_all(pieces.map(|at| file.write_at(&zeros, position(at)))).await?;
     if rest > 0 {
         let zeros = storage.page_of(&vec![0; rest as usize * BLOCK_LEN]);
         file.write_at(&zeros, position(last)).await?;
     }
-    file.sync().await?;
-    disk.rename(&new, &path).await?;
-    disk.sync_dir(&dir).await
+    Ok(())
 }
 
 /// Returns the names of the existing journals.

@@ -38,7 +38,7 @@ mod tests;
 use crate::disk::BLOCK_LEN;
 pub(crate) use codec::JournalRun;
 use codec::{HEADER_LEN, JournalWrite, LABEL_BLOCKS, Label, Shape};
-pub use file::JournalPlan;
+pub use file::{JournalGrowth, JournalPlan};
 pub(crate) use handle::Journal;
 pub use handle::{JournalReport, SharedJournal};
 pub(crate) use held::LogProgress;

@@ -105,6 +105,7 @@ impl Journals {
         let plan = JournalPlan {
             chunk_blocks: self.chunk_blocks,
             chunks: self.chunks,
+            growth: None,
             id: incarnation.world.below(u64::MAX),
             epoch: incarnation.epoch.0 + 1,
         };

@@ -73,6 +73,7 @@ impl Scenario {
             plan: file::JournalPlan {
                 chunk_blocks: 8,
                 chunks: 3,
+                growth: None,
                 id: 1,
                 epoch: 1,
             },

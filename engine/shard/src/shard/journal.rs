@@ -15,7 +15,7 @@ use millrace_macros::boxed;
 use millrace_model::{LeaderEpoch, LogId, ShardId};
 use millrace_runtime::{blocking, random, sleep};
 use millrace_storage::disk::ShardDisk;
-use millrace_storage::{JournalPlan, Storage};
+use millrace_storage::{JournalGrowth, JournalPlan, Storage};
 
 use super::Shard;
 use super::opening::remove_files_in;
@@ -53,9 +53,12 @@ const RECOUNT_INTERVAL: Duration = Duration::from_millis(100);
 /// Retry delay after the journal could not be created.
 const CREATE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// A file has chunks for each shard that shares it, up to this many. It is written in full when it
-/// is created, and read after a crash.
-const MAX_SHARES: u8 = 4;
+/// A file has chunks for each shard that shares it. It is written in full when it is created, and
+/// read after a crash, so shards beyond this number get only what the device writes within
+/// `CREATION_TIME`, and only while the file is a small part of the free space.
+const GUARANTEED_SHARES: u8 = 4;
+const CREATION_TIME: Duration = Duration::from_secs(1);
+const PART_OF_FREE_SPACE: u64 = 100;
 
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +82,8 @@ fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan 
     let chunk_blocks = (max_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(MIN_CHUNK_BLOCKS);
     JournalPlan {
         chunk_blocks: u32::try_from(chunk_blocks).expect("the value is bounded"),
-        chunks: CHUNKS * u32::from(group.members().min(MAX_SHARES)),
+        chunks: CHUNKS * u32::from(group.members().min(GUARANTEED_SHARES)),
+        growth: None,
         id: random(),
         epoch: epoch.0,
     }
@@ -196,7 +200,14 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
     admitted.map_err(|error| error.to_string())?;
     let (group, storage) = (directory.journal(), directory.storage());
     let owns = |log: LogId| log.shard(group.shards()) == shard.id();
-    let plan = plan(group, shard.info.epoch(), shard.budget().limit());
+    let mut plan = plan(group, shard.info.epoch(), shard.budget().limit());
+    let share_bytes = u64::from(CHUNKS * plan.chunk_blocks) * BLOCK_LEN as u64;
+    let full_bytes = share_bytes * u64::from(group.members());
+    plan.growth = directory.state().space().map(|space| JournalGrowth {
+        max_bytes: full_bytes.min(space.usable / PART_OF_FREE_SPACE),
+        deadline: millrace_runtime::now() + CREATION_TIME,
+        now: millrace_runtime::now,
+    });
     let created = storage
         .share_journal(group.name(), &plan, &group.file, owns)
         .await;
