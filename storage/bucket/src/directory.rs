@@ -27,7 +27,7 @@ const THREADS: usize = 16;
 const HASHED_LEN: u64 = 4096;
 
 /// The age at which a staged file is assumed to be left from a crash.
-const ABANDONED: Duration = Duration::from_secs(3600);
+pub(crate) const ABANDONED: Duration = Duration::from_secs(3600);
 
 #[derive(Clone)]
 pub(crate) struct Directory {

@@ -117,7 +117,8 @@ impl Drop for Change<'_> {
 pub(crate) fn remove(root: &Path, key: &str) -> io::Result<()> {
     let removed = Change::new(root, key).and_then(|mut it| it.lock().and_then(|()| it.remove()));
     match removed.as_ref().map_err(io::Error::kind) {
-        // A full disk has no space for a lock, but the legacy lock excludes all writers too.
+        // A full disk has no space for a lock, but the legacy lock excludes all writers too. It
+        // cannot be revoked, so a frozen writer then delays the removal.
         Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
             let _lock = lock_legacy_file(root, key, File::try_lock)?;
             existing(fs::remove_file(root.join(key))).map(drop)

@@ -35,18 +35,25 @@ pub(crate) async fn monitor(requests: Arc<Requests>, verdict: watch::Sender<Verd
     let key = format!("{DIRECTORY}/{:016x}", random());
     loop {
         until_healthy(&requests, &key, &verdict).await;
-        if let (Backend::Directory(directory), None) = (requests.backend(), &requests.options.name)
-        {
-            // The next start tries again.
-            let _ = directory.remove_abandoned().await;
-        }
         loop {
-            requests.failed.notified().await;
+            futures_lite::future::or(requests.failed.notified(), remove_abandoned(&requests)).await;
             sleep(FIRST_PAUSE).await;
             if lock(&requests.health).failing_since().is_some() {
                 break;
             }
         }
+    }
+}
+
+/// Removes what crashed brokers leave in a directory store. Never returns.
+async fn remove_abandoned(requests: &Requests) {
+    loop {
+        if let (Backend::Directory(directory), None) = (requests.backend(), &requests.options.name)
+        {
+            // The next round tries again.
+            let _ = directory.remove_abandoned().await;
+        }
+        sleep(crate::directory::ABANDONED).await;
     }
 }
 
