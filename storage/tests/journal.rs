@@ -12,7 +12,7 @@ use millrace_storage::{
 };
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use support::{ID, Machine, append, expected, now, small};
 
 const PLAN: JournalPlan = JournalPlan {
@@ -73,8 +73,8 @@ fn a_new_journal_grows_until_its_deadline_or_maximum_size() {
     for (seconds, max_blocks, blocks) in [(0, 87, 24), (3600, 87, 80), (3600, 0, 24)] {
         let growth = Some(JournalGrowth {
             max_bytes: max_blocks * BLOCK_LEN as u64,
-            deadline: Instant::now() + Duration::from_secs(seconds),
-            now: Instant::now,
+            deadline: Duration::from_secs(seconds),
+            now: || Duration::ZERO,
         });
         let machine = Machine::new(1, small());
         let (storage, plan) = (machine.storage.clone(), JournalPlan { growth, ..PLAN });

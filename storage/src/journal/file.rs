@@ -10,7 +10,7 @@ use millrace_model::Timestamp;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::Duration;
 
 /// Directory of all journals, below the data directory.
 const JOURNALS_DIR: &str = "journal";
@@ -40,9 +40,9 @@ pub struct JournalGrowth {
     /// The maximum size of the file.
     pub max_bytes: u64,
     /// No chunk is started after this time.
-    pub deadline: Instant,
+    pub deadline: Duration,
     /// The clock of the deadline.
-    pub now: fn() -> Instant,
+    pub now: fn() -> Duration,
 }
 
 impl JournalGrowth {

@@ -57,7 +57,7 @@ const CREATE_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// read after a crash, so shards beyond this number get only what the device writes within
 /// `CREATION_TIME`, and only while the file is a small part of the free space.
 const GUARANTEED_SHARES: u8 = 4;
-const CREATION_TIME: Duration = Duration::from_secs(1);
+const CREATION_TIME: Duration = Duration::from_millis(500);
 const PART_OF_FREE_SPACE: u64 = 100;
 
 /// A journal that may contain acknowledged records cannot be read.
@@ -205,8 +205,8 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
     let full_bytes = share_bytes * u64::from(group.members());
     plan.growth = directory.state().space().map(|space| JournalGrowth {
         max_bytes: full_bytes.min(space.usable / PART_OF_FREE_SPACE),
-        deadline: millrace_runtime::now() + CREATION_TIME,
-        now: millrace_runtime::now,
+        deadline: millrace_runtime::wall() + CREATION_TIME,
+        now: millrace_runtime::wall,
     });
     let created = storage
         .share_journal(group.name(), &plan, &group.file, owns)
