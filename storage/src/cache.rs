@@ -27,6 +27,9 @@ use std::rc::{Rc, Weak};
 /// and for reads that a client is waiting on.
 const AHEAD_PART: usize = 2;
 
+/// A block that a read does not finish is cached only below the cache size divided by this.
+const UNFINISHED_PART: usize = 4;
+
 /// For each byte that was read ahead in vain, read-ahead pauses until readers have read this many.
 /// That bounds the waste when the cache cannot keep the data until its readers return.
 const PAUSE_PER_WASTED_BYTE: usize = 10;
@@ -51,12 +54,16 @@ pub(crate) struct Stretch<D: Disk> {
     pub(crate) page: D::Page,
     /// Contiguous frames, with write headers between the runs.
     pub(crate) runs: Vec<Run>,
-    /// The number of blocks.
+    /// The number of whole blocks.
     pub(crate) blocks: usize,
+    /// The position of the page in the file.
+    pub(crate) start: Position,
     /// The position after the last frame. Needed because the last block of the active segment
     /// grows.
     pub(crate) end: Position,
-    /// The read-ahead reservation, held until the stretch is first requested.
+    /// The size of the frame after the last one, if its header was read.
+    pub(crate) next_frame_len: Option<usize>,
+    /// The read-ahead reservation, which [`Cache::record_use`] releases.
     pub(crate) ahead: Cell<Option<ReadAheadReservation>>,
     /// The number of times the stretch was read to its end.
     pub(crate) passes: Cell<u64>,
@@ -208,11 +215,32 @@ impl<D: Disk> Cache<D> {
     /// Returns a stretch that holds the block up to `end`.
     pub(crate) fn find(&self, key: BlockKey, end: Position) -> Option<Rc<Stretch<D>>> {
         let first = self.key_of(key, end)?;
-        let found = self.stretches.borrow_mut().find(&first)?;
-        if let Some(reservation) = found.ahead.take() {
+        self.stretches.borrow_mut().find(&first)
+    }
+
+    /// Records that a reader with a limit of `max_bytes` has read a stretch up to `next`. With a
+    /// small limit it needs the stretch for many more reads, so the reservation lasts until then.
+    pub(crate) fn record_use(&self, stretch: &Rc<Stretch<D>>, next: Offset, max_bytes: usize) {
+        let is_passed = stretch.ends_at(next);
+        if (is_passed || max_bytes >= stretch.page.as_ref().len() / 2)
+            && let Some(reservation) = stretch.ahead.take()
+        {
             reservation.redeem();
         }
-        Some(found)
+        if is_passed {
+            self.passed(stretch);
+        }
+    }
+
+    /// Returns whether a block that is read only in part can stay until its reader returns.
+    pub(crate) fn has_room_for_unfinished(&self, block_len: usize) -> bool {
+        let loading = (self.loading.borrow().len() + 1) * block_len;
+        self.bytes() + loading as u64 <= (self.local_limit() / UNFINISHED_PART) as u64
+    }
+
+    /// Counts bytes that a reader has read towards the end of a pause of read-ahead.
+    pub(crate) fn count_read(&self, bytes: usize) {
+        self.ahead_pause.update(|it| it.saturating_sub(bytes));
     }
 
     /// Whether the block is cached up to `end` or is being loaded. Does not affect the LRU order.
@@ -260,13 +288,13 @@ impl<D: Disk> Cache<D> {
     }
 
     /// Records that a reader has reached the end of a stretch.
-    pub(crate) fn passed(&self, stretch: &Rc<Stretch<D>>) {
+    fn passed(&self, stretch: &Rc<Stretch<D>>) {
         stretch.passes.set(stretch.passes.get() + 1);
         if stretch.passes.get() > 1 {
             return;
         }
         let bytes = stretch.page.as_ref().len();
-        self.ahead_pause.update(|it| it.saturating_sub(bytes));
+        self.count_read(bytes);
         let mut scanned = self.scanned.borrow_mut();
         scanned.stretches.push_back((Rc::downgrade(stretch), bytes));
         scanned.bytes += bytes;
@@ -380,7 +408,9 @@ mod tests {
             page: disk.freeze(disk.buffer(len), len),
             runs: Vec::new(),
             blocks: numbers.len(),
+            start: Position::ZERO,
             end: end_of(numbers.end - 1),
+            next_frame_len: None,
             ahead: Cell::default(),
             passes: Cell::default(),
         });
@@ -441,9 +471,8 @@ mod tests {
         assert!(half.is_some() && cache.reserve_ahead(1).is_none());
         let stretch = load(&cache, 0..1);
         stretch.ahead.set(half);
-        drop(stretch);
         assert!(cache.reserve_ahead(1).is_none());
-        assert!(is_present(&cache, 0));
+        cache.record_use(&stretch, Offset::ZERO, BLOCK_LEN);
         let again = cache.reserve_ahead(LIMIT / 2);
         let stretch = load(&cache, 1..2);
         stretch.ahead.set(again);

@@ -2,11 +2,11 @@
 //! limit before it reads.
 
 use super::Log;
-use super::load::STRETCH_LEN;
+use super::load::{BlockRange, STRETCH_LEN};
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::frames::Run;
 use crate::index::BLOCK_SPACING;
-use millrace_model::Offset;
+use millrace_model::{FRAME_HEADER_LEN, Offset};
 use std::ops::Range;
 
 /// This many pages of the tail are measured exactly. The rest is estimated from the index.
@@ -20,7 +20,7 @@ const BESIDES_LAST_FRAME: usize = BLOCK_SPACING + 2 * BLOCK_LEN;
 pub struct Backlog {
     /// An upper bound on their size. It is zero only if there are none.
     pub len: usize,
-    /// A read with a lower limit meets a frame that does not fit.
+    /// A read with a lower limit probably meets a frame that does not fit.
     pub min_read: usize,
     /// An upper bound on the size of the first frame, if one is known. For a frame that is not in
     /// memory, this is its block, which is read whole.
@@ -61,13 +61,29 @@ impl<D: Disk> Log<D> {
             backlog.max_first = block.map(|it| it.len());
             backlog.needs_device =
                 block.is_none_or(|it| !cache.is_cached_or_loading(it.key, it.span.end));
-            if let Some(block) = block.filter(|_| backlog.needs_device) {
-                backlog.min_read = block.len().saturating_sub(BESIDES_LAST_FRAME);
+            if let Some(block) = block {
+                backlog.min_read = self.estimate_frame_len(&block, rest.start);
+                if backlog.needs_device {
+                    let last_frame = block.len().saturating_sub(BESIDES_LAST_FRAME);
+                    backlog.min_read = backlog.min_read.max(last_frame);
+                }
             }
         }
         let estimate = usize::try_from(self.estimate_len(rest)).unwrap_or(usize::MAX);
         backlog.len = backlog.len.saturating_add(estimate).max(1);
         backlog
+    }
+
+    /// Estimates the size of the frame at `offset`, because reading a frame that does not fit is a waste.
+    fn estimate_frame_len(&self, block: &BlockRange, offset: Offset) -> usize {
+        let records = self
+            .behind(block)
+            .map_or(0, |end| end.0.saturating_sub(block.span.base.0));
+        let record_len = block.len().checked_div(records as usize).unwrap_or(0);
+        let last_len = self.shared.cursors.borrow().frame_len(offset);
+        // A frame can have a write header on each side.
+        let record_len = record_len.saturating_sub(2 * FRAME_HEADER_LEN);
+        last_len.clamp(record_len, block.len())
     }
 
     /// Locates the first frames of `range` in the tail cache or an append buffer.

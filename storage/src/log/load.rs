@@ -11,7 +11,7 @@ use crate::footer::Footer;
 use crate::frames::Run;
 use crate::index::{BlockSpan, Index};
 use crate::position::Position;
-use crate::scan::{Item, Scanner, Step, Stop};
+use crate::scan::{FrameSummary, Item, Scanner, Step, Stop};
 use crate::segment::{Segment, Stage};
 use millrace_model::{FRAME_ALIGN, Offset};
 use std::cell::Cell;
@@ -186,7 +186,9 @@ impl<D: Disk> Log<D> {
             page,
             runs,
             blocks: block_range.blocks,
+            start: at,
             end: span.end,
+            next_frame_len: None,
             ahead: Cell::default(),
             passes: Cell::default(),
         }))
@@ -248,16 +250,7 @@ impl<D: Disk> Log<D> {
             let from = scanner.position().since(at);
             match scanner.step(&bytes[from..], true) {
                 Step::Item(_, Item::Write(_)) => {}
-                Step::Item(_, Item::Frame(frame)) => {
-                    match runs.last_mut().filter(|run| run.range.end == from) {
-                        Some(run) => (run.range.end, run.next) = (from + frame.len, frame.next),
-                        None => runs.push(Run {
-                            range: from..from + frame.len,
-                            base: frame.base,
-                            next: frame.next,
-                        }),
-                    }
-                }
+                Step::Item(_, Item::Frame(frame)) => append_frame(&mut runs, from, &frame),
                 Step::Need(_) => return Err((scanner.position(), Stop::EndOfFile)),
                 Step::Stop(stop) => return Err((scanner.position(), stop)),
             }
@@ -368,6 +361,18 @@ impl<D: Disk> Log<D> {
                 Ok(Some(index))
             }
         }
+    }
+}
+
+/// Adds the frame that starts at byte `at` of a page to the page's runs.
+pub(super) fn append_frame(runs: &mut Vec<Run>, at: usize, frame: &FrameSummary) {
+    match runs.last_mut().filter(|run| run.range.end == at) {
+        Some(run) => (run.range.end, run.next) = (at + frame.len, frame.next),
+        None => runs.push(Run {
+            range: at..at + frame.len,
+            base: frame.base,
+            next: frame.next,
+        }),
     }
 }
 

@@ -11,6 +11,7 @@
 //! | `read` | reads from the tail cache, the read cache and the files |
 //! | `handles` | segment files and their cache keys |
 //! | `load` | loads indexes and stretches of blocks |
+//! | `cursors` | reads part of a block for a reader with a small limit |
 //! | `read_ahead` | read-ahead |
 //! | `backlog` | estimates the size and cost of a read |
 //! | `remote` | serves frames that were read from an object store |
@@ -44,6 +45,7 @@
 mod backlog;
 mod cached;
 mod compact;
+mod cursors;
 mod damage;
 mod evict;
 mod handles;
@@ -206,6 +208,7 @@ pub(crate) struct LogShared<D: Disk> {
     number: Cell<u64>,
     /// Whether an index is being read ahead.
     index_comes: Cell<bool>,
+    cursors: RefCell<cursors::Cursors>,
     dir: Switchable<PathBuf>,
     state: RefCell<State<D>>,
     tail: Rc<RefCell<Tail<D>>>,
@@ -284,6 +287,7 @@ impl<D: Disk> Log<D> {
             dir: Switchable::new(dir),
             number: Cell::new(storage.number()),
             index_comes: Cell::new(false),
+            cursors: RefCell::default(),
             tail: storage.tails.tail(written),
             storage: Switchable::new(Rc::clone(storage)),
             state: RefCell::new(state),

@@ -8,7 +8,6 @@ use crate::frames::{self, Run};
 use crate::{Latch, ReadError};
 use millrace_model::{Decompressor, EMPTY_FRAME_LEN, EmptyFrame, Frame, Offset, Timestamp};
 use std::ops::Range;
-use std::rc::Rc;
 
 /// The read size for a lookup by timestamp.
 const SEARCH_READ_LEN: usize = 256 << 10;
@@ -102,8 +101,21 @@ impl<D: Disk> Log<D> {
             self.collect(from, max_bytes, below, &mut runs);
         }
         if runs.is_empty() {
-            let stretch = self.load_at(from, max_bytes).await?;
-            self.add_from_stretch(&stretch, from, max_bytes, below, &mut runs);
+            if let Some(part) = Box::pin(self.load_part(from, max_bytes)).await {
+                let next = self.add_from_stretch(&part, from, max_bytes, below, &mut runs);
+                if self.block_range(next).is_some_and(|it| it.key == part.key) {
+                    // Read-ahead would load this block again.
+                    self.shared.state.borrow_mut().record_read(from, next);
+                    return Ok(runs);
+                }
+            } else {
+                let stretch = self.load_at(from, max_bytes).await?;
+                let next = self.add_from_stretch(&stretch, from, max_bytes, below, &mut runs);
+                self.shared
+                    .storage
+                    .cache
+                    .record_use(&stretch, next, max_bytes);
+            }
             let next = runs.last().map_or(from, |run| run.next);
             self.collect(next, max_bytes, below, &mut runs);
         }
@@ -360,33 +372,32 @@ impl<D: Disk> Log<D> {
         let cache = &self.shared.storage.cache;
         let stretch = cache.find(block_range.key, block_range.span.end)?;
         let taken = take(&stretch.page, stretch.find(from)?)?;
-        if stretch.ends_at(taken.1.next) {
-            cache.passed(&stretch);
-        }
+        self.shared.cursors.borrow_mut().record(&stretch, &taken.1);
+        cache.record_use(&stretch, taken.1.next, max_bytes);
         Some(taken)
     }
 
+    /// Returns the offset after the added frames.
     fn add_from_stretch(
         &self,
-        stretch: &Rc<Stretch<D>>,
+        stretch: &Stretch<D>,
         mut from: Offset,
         max_bytes: usize,
         below: Offset,
         runs: &mut Vec<FrameRun<D>>,
-    ) {
+    ) -> Offset {
         while let Some(run) = stretch.find(from) {
             let (left, first) = (left(max_bytes, runs), runs.is_empty());
             let part = run.part(stretch.page.as_ref(), from, below, left, first);
             let Some(part) = part else {
-                return;
+                break;
             };
+            self.shared.cursors.borrow_mut().record(stretch, &part);
             let next = part.next;
             self.push(runs, from, stretch.page.clone(), part);
             from = next;
         }
-        if stretch.ends_at(from) {
-            self.shared.storage.cache.passed(stretch);
-        }
+        from
     }
 
     /// Returns the base offset of the first block, from the one that contains `from`, that may have

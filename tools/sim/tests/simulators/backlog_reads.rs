@@ -62,6 +62,30 @@ fn batches_above_the_limits_are_delivered_and_read_once() {
     }
 }
 
+#[test]
+fn batches_just_above_the_partition_limit_are_read_once() {
+    for (record_len, partition_max_bytes) in [(50_000, 32 << 10), (300_000, 256 << 10)] {
+        check(BacklogRead {
+            partition_max_bytes,
+            ..scenario(16, 2, record_len)
+        });
+    }
+}
+
+/// The cache cannot keep a block of each partition.
+#[test]
+fn a_limit_below_the_block_size_does_not_repeat_reads() {
+    for (record_len, limit) in [(8_000, 32 << 10), (20_000, 64 << 10), (50_000, 140 << 10)] {
+        for (max_bytes, partition_max_bytes) in [(8 << 20, limit), (limit, 1 << 20)] {
+            check(BacklogRead {
+                max_bytes,
+                partition_max_bytes,
+                ..scenario(64, 1, record_len)
+            });
+        }
+    }
+}
+
 /// These reads have the size of those for followers and native consumers.
 #[test]
 fn read_ahead_for_many_partitions_is_not_wasted() {

@@ -1,0 +1,156 @@
+//! Reads part of a block, from where an earlier read ended.
+//!
+//! A reader with a small limit needs several reads for one block. If it reads many logs in turn,
+//! the cache cannot keep their blocks in between, and each read would load its block again.
+
+use super::Log;
+use super::load::{BlockRange, append_frame};
+use crate::cache::Stretch;
+use crate::disk::{BLOCK_LEN, Disk, File as _};
+use crate::files::SegmentKey;
+use crate::frames::{self, Run};
+use crate::index::BLOCK_SPACING;
+use crate::position::Position;
+use crate::scan::{Item, Scanner, Step};
+use millrace_model::{FRAME_HEADER_LEN, Offset};
+use std::cell::Cell;
+use std::ops::Range;
+
+/// The number of readers of one log whose positions are kept.
+const MAX_CURSORS: usize = 8;
+
+/// A larger block consists mostly of one frame, so a part of it saves little.
+const MAX_SPLIT_BLOCK: usize = 2 * BLOCK_SPACING;
+
+/// The frames that a reader last got from a segment file.
+struct Cursor {
+    segment: SegmentKey,
+    offsets: Range<Offset>,
+    positions: Range<Position>,
+    first_len: usize,
+    /// The size of the following frame, if it is known.
+    next_len: Option<usize>,
+}
+
+impl Cursor {
+    /// A reader continues at the end, or returns to the start if the frame exceeded its limit.
+    fn position_of(&self, offset: Offset) -> Option<Position> {
+        let start = (offset == self.offsets.start).then_some(self.positions.start);
+        start.or((offset == self.offsets.end).then_some(self.positions.end))
+    }
+}
+
+/// A log's cursors, oldest first. They are hints: whatever is read at them is validated.
+#[derive(Default)]
+pub(super) struct Cursors(Vec<Cursor>);
+
+impl Cursors {
+    /// Records that a reader got `part` of a stretch.
+    pub(super) fn record<D: Disk>(&mut self, stretch: &Stretch<D>, part: &Run) {
+        self.0.retain(|it| it.position_of(part.base).is_none());
+        if self.0.len() == MAX_CURSORS {
+            self.0.remove(0);
+        }
+        let len_at = |at: usize| frames::first_len(&stretch.page.as_ref()[at..]);
+        let next_len = stretch
+            .find(part.next)
+            .map(|it| len_at(it.range.start.max(part.range.end)));
+        self.0.push(Cursor {
+            segment: stretch.key.segment,
+            offsets: part.base..part.next,
+            positions: stretch.start.plus(part.range.start)..stretch.start.plus(part.range.end),
+            first_len: len_at(part.range.start),
+            next_len: next_len.or(stretch.next_frame_len),
+        });
+    }
+
+    /// Estimates the size of the frame at `offset` from its reader's last read. Returns 0 if there
+    /// was none.
+    pub(super) fn frame_len(&self, offset: Offset) -> usize {
+        let cursor = self.0.iter().rfind(|it| it.position_of(offset).is_some());
+        cursor.map_or(0, |it| {
+            it.next_len
+                .filter(|_| offset == it.offsets.end)
+                .unwrap_or(it.first_len)
+        })
+    }
+
+    fn position_in(&self, block: &BlockRange, offset: Offset) -> Option<Position> {
+        if offset == block.span.base {
+            return Some(block.span.start);
+        }
+        let cursors = self.0.iter().filter(|it| it.segment == block.key.segment);
+        let mut positions = cursors.filter_map(|it| it.position_of(offset));
+        positions.find(|it| (block.span.start..block.span.end).contains(it))
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Loads about `max_bytes` from `from` on, without caching them. Returns `None` if the whole
+    /// block should be loaded instead, which also reports any error.
+    pub(super) async fn load_part(&self, from: Offset, max_bytes: usize) -> Option<Stretch<D>> {
+        let (block, storage) = (self.block_range(from)?, &self.shared.storage);
+        let first = self.shared.cursors.borrow().position_in(&block, from)?;
+        let is_split = max_bytes < block.len() && block.len() <= MAX_SPLIT_BLOCK;
+        let starts_part = is_split && !storage.cache.has_room_for_unfinished(block.len());
+        if !starts_part && first == block.span.start
+            || storage
+                .cache
+                .is_cached_or_loading(block.key, block.span.end)
+        {
+            return None;
+        }
+        let file = self.file_as(block.key.segment).await.ok()??;
+        let (start, end) = (first.block_floor(), block.span.end);
+        let frame_len = self.shared.cursors.borrow().frame_len(from);
+        // Ends at a frame boundary if the frames have equal sizes.
+        let expected = match max_bytes.checked_div(frame_len) {
+            Some(frames) => frames.max(1) * frame_len,
+            None => max_bytes / 2,
+        };
+        let expected_end = first.plus(expected.min(end.since(first)));
+        let mut scanner = Scanner::inside(self.shared.id.checksum_seed(), first, from);
+        let (mut bytes, mut runs, mut taken) = (Vec::new(), Vec::new(), 0);
+        let mut next_frame_len = None;
+        while scanner.position() < end {
+            let at = scanner.position().since(start);
+            let window = bytes.get(at..).unwrap_or_default();
+            match scanner.step(window, bytes.len() == end.since(start)) {
+                Step::Item(_, Item::Write(_)) => {}
+                Step::Item(_, Item::Frame(frame)) => {
+                    append_frame(&mut runs, at, &frame);
+                    taken += frame.len;
+                }
+                // Another read is worthwhile only to complete a frame that was largely read.
+                Step::Need(len)
+                    if taken > 0 && (taken + len > max_bytes || window.len() <= BLOCK_LEN) =>
+                {
+                    next_frame_len = (len > FRAME_HEADER_LEN).then_some(len);
+                    break;
+                }
+                Step::Need(len) => {
+                    // Includes the headers of the next write and frame.
+                    let needed_end = scanner.position().plus(len).max(expected_end);
+                    let needed_end = needed_end.plus(2 * FRAME_HEADER_LEN).min(end);
+                    let read_at = start.plus(bytes.len());
+                    let len = needed_end.block_ceil().since(read_at);
+                    let page = file.read_at(read_at.0, len).await.ok()?;
+                    bytes.extend_from_slice(page.as_ref().get(..len.min(end.since(read_at)))?);
+                }
+                Step::Stop(_) => return None,
+            }
+        }
+        storage.cache.count_read(taken);
+        (taken > 0 && self.is_current(block.key.segment)).then(|| Stretch {
+            key: block.key,
+            page: storage.page_of(&bytes),
+            runs,
+            blocks: 0,
+            start,
+            end: scanner.position(),
+            next_frame_len,
+            ahead: Cell::default(),
+            passes: Cell::default(),
+        })
+    }
+}
