@@ -191,6 +191,18 @@ impl Scanner {
         }
     }
 
+    /// Returns the size of the next frame if its header is in `bytes`, which were read at `at`.
+    pub(crate) fn next_frame_len(mut self, bytes: &[u8], at: Position) -> Option<usize> {
+        loop {
+            match self.step(bytes.get(self.position.since(at)..)?, false) {
+                Step::Item(_, Item::Write(_)) => {}
+                Step::Item(_, Item::Frame(frame)) => return Some(frame.len),
+                Step::Need(len) => return (len > FRAME_HEADER_LEN).then_some(len),
+                Step::Stop(_) => return None,
+            }
+        }
+    }
+
     fn step_write(&mut self, bytes: &[u8]) -> Step {
         let header = match WriteHeader::parse(bytes, self.seed) {
             Ok(header) => header,

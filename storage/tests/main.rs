@@ -10,6 +10,7 @@ mod journal;
 mod last_block;
 mod log;
 mod moves;
+mod partial_reads;
 mod producer_state;
 mod regressions;
 mod replica;

@@ -20,7 +20,7 @@ const BESIDES_LAST_FRAME: usize = BLOCK_SPACING + 2 * BLOCK_LEN;
 pub struct Backlog {
     /// An upper bound on their size. It is zero only if there are none.
     pub len: usize,
-    /// A read with a lower limit probably meets a frame that does not fit.
+    /// A read with a lower limit meets a frame that does not fit.
     pub min_read: usize,
     /// An upper bound on the size of the first frame, if one is known. For a frame that is not in
     /// memory, this is its block, which is read whole.
@@ -62,7 +62,7 @@ impl<D: Disk> Log<D> {
             backlog.needs_device =
                 block.is_none_or(|it| !cache.is_cached_or_loading(it.key, it.span.end));
             if let Some(block) = block {
-                backlog.min_read = self.estimate_frame_len(&block, rest.start);
+                backlog.min_read = self.min_frame_len(&block, rest.start);
                 if backlog.needs_device {
                     let last_frame = block.len().saturating_sub(BESIDES_LAST_FRAME);
                     backlog.min_read = backlog.min_read.max(last_frame);
@@ -74,16 +74,19 @@ impl<D: Disk> Log<D> {
         backlog
     }
 
-    /// Estimates the size of the frame at `offset`, because reading a frame that does not fit is a waste.
-    fn estimate_frame_len(&self, block: &BlockRange, offset: Offset) -> usize {
-        let records = self
-            .behind(block)
-            .map_or(0, |end| end.0.saturating_sub(block.span.base.0));
-        let record_len = block.len().checked_div(records as usize).unwrap_or(0);
-        let last_len = self.shared.cursors.borrow().frame_len(offset);
-        // A frame can have a write header on each side.
-        let record_len = record_len.saturating_sub(2 * FRAME_HEADER_LEN);
-        last_len.clamp(record_len, block.len())
+    /// Returns a size that some frame of the block has at least, from `offset` on. An overestimate
+    /// would starve a reader whose limit is lower.
+    fn min_frame_len(&self, block: &BlockRange, offset: Offset) -> usize {
+        let known = self.shared.cursors.borrow().frame_len(block, offset);
+        let mean_record = || {
+            let end = self.behind(block).filter(|_| offset == block.span.base)?;
+            let len = block
+                .len()
+                .checked_div(end.0.checked_sub(offset.0)? as usize)?;
+            // A frame can have a write header on each side.
+            len.checked_sub(2 * FRAME_HEADER_LEN)
+        };
+        known.or_else(mean_record).unwrap_or(0)
     }
 
     /// Locates the first frames of `range` in the tail cache or an append buffer.

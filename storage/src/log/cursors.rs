@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::ops::Range;
 
 /// The number of readers of one log whose positions are kept.
-const MAX_CURSORS: usize = 8;
+const MAX_CURSORS: usize = 16;
 
 /// A larger block consists mostly of one frame, so a part of it saves little.
 const MAX_SPLIT_BLOCK: usize = 2 * BLOCK_SPACING;
@@ -45,33 +45,38 @@ impl Cursor {
 pub(super) struct Cursors(Vec<Cursor>);
 
 impl Cursors {
-    /// Records that a reader got `part` of a stretch.
-    pub(super) fn record<D: Disk>(&mut self, stretch: &Stretch<D>, part: &Run) {
-        self.0.retain(|it| it.position_of(part.base).is_none());
-        if self.0.len() == MAX_CURSORS {
-            self.0.remove(0);
-        }
+    /// Records that a reader got `part` of a stretch, as the first part of its read or a later one.
+    pub(super) fn record<D: Disk>(&mut self, stretch: &Stretch<D>, part: &Run, is_first: bool) {
         let len_at = |at: usize| frames::first_len(&stretch.page.as_ref()[at..]);
-        let next_len = stretch
-            .find(part.next)
-            .map(|it| len_at(it.range.start.max(part.range.end)));
-        self.0.push(Cursor {
+        let next_run = stretch.find(part.next);
+        let next_len = next_run.map(|it| len_at(it.range.start.max(part.range.end)));
+        let mut cursor = Cursor {
             segment: stretch.key.segment,
             offsets: part.base..part.next,
             positions: stretch.start.plus(part.range.start)..stretch.start.plus(part.range.end),
             first_len: len_at(part.range.start),
             next_len: next_len.or(stretch.next_frame_len),
-        });
+        };
+        // Other readers at the same offset keep their cursors.
+        if let Some(at) = self.0.iter().rposition(|it| it.offsets.end == part.base) {
+            let previous = self.0.remove(at);
+            if !is_first && previous.segment == cursor.segment {
+                cursor.offsets.start = previous.offsets.start;
+                cursor.positions.start = previous.positions.start;
+                cursor.first_len = previous.first_len;
+            }
+        } else if self.0.len() == MAX_CURSORS {
+            self.0.remove(0);
+        }
+        self.0.push(cursor);
     }
 
-    /// Estimates the size of the frame at `offset` from its reader's last read. Returns 0 if there
-    /// was none.
-    pub(super) fn frame_len(&self, offset: Offset) -> usize {
-        let cursor = self.0.iter().rfind(|it| it.position_of(offset).is_some());
-        cursor.map_or(0, |it| {
-            it.next_len
-                .filter(|_| offset == it.offsets.end)
-                .unwrap_or(it.first_len)
+    /// Returns the size of the frame at `offset`, if a read has seen it.
+    pub(super) fn frame_len(&self, block: &BlockRange, offset: Offset) -> Option<usize> {
+        let mut cursors = self.0.iter().filter(|it| it.segment == block.key.segment);
+        cursors.find_map(|it| match offset == it.offsets.start {
+            true => Some(it.first_len),
+            false => it.next_len.filter(|_| offset == it.offsets.end),
         })
     }
 
@@ -102,20 +107,17 @@ impl<D: Disk> Log<D> {
         }
         let file = self.file_as(block.key.segment).await.ok()??;
         let (start, end) = (first.block_floor(), block.span.end);
-        let frame_len = self.shared.cursors.borrow().frame_len(from);
+        let frame_len = self.shared.cursors.borrow().frame_len(&block, from);
         // Ends at a frame boundary if the frames have equal sizes.
-        let expected = match max_bytes.checked_div(frame_len) {
-            Some(frames) => frames.max(1) * frame_len,
-            None => max_bytes / 2,
-        };
+        let expected = frame_len.map_or(max_bytes / 2, |len| (max_bytes / len).max(1) * len);
         let expected_end = first.plus(expected.min(end.since(first)));
         let mut scanner = Scanner::inside(self.shared.id.checksum_seed(), first, from);
         let (mut bytes, mut runs, mut taken) = (Vec::new(), Vec::new(), 0);
-        let mut next_frame_len = None;
+
         while scanner.position() < end {
             let at = scanner.position().since(start);
             let window = bytes.get(at..).unwrap_or_default();
-            match scanner.step(window, bytes.len() == end.since(start)) {
+            match scanner.step(window, bytes.len() >= end.since(start)) {
                 Step::Item(_, Item::Write(_)) => {}
                 Step::Item(_, Item::Frame(frame)) => {
                     append_frame(&mut runs, at, &frame);
@@ -125,7 +127,6 @@ impl<D: Disk> Log<D> {
                 Step::Need(len)
                     if taken > 0 && (taken + len > max_bytes || window.len() <= BLOCK_LEN) =>
                 {
-                    next_frame_len = (len > FRAME_HEADER_LEN).then_some(len);
                     break;
                 }
                 Step::Need(len) => {
@@ -135,7 +136,10 @@ impl<D: Disk> Log<D> {
                     let read_at = start.plus(bytes.len());
                     let len = needed_end.block_ceil().since(read_at);
                     let page = file.read_at(read_at.0, len).await.ok()?;
-                    bytes.extend_from_slice(page.as_ref().get(..len.min(end.since(read_at)))?);
+                    if page.as_ref().len() < len.min(end.since(read_at)) {
+                        return None;
+                    }
+                    bytes.extend_from_slice(page.as_ref());
                 }
                 Step::Stop(_) => return None,
             }
@@ -148,7 +152,7 @@ impl<D: Disk> Log<D> {
             blocks: 0,
             start,
             end: scanner.position(),
-            next_frame_len,
+            next_frame_len: scanner.next_frame_len(&bytes, start),
             ahead: Cell::default(),
             passes: Cell::default(),
         })

@@ -181,6 +181,9 @@ impl<D: Disk> Log<D> {
             Some(error) => self.damaged(base, position, error),
             None => self.damaged(base, position, &stop),
         })?;
+        let next = runs.last().map_or(span.base, |it| it.next);
+        let rest = Scanner::inside(self.shared.id.checksum_seed(), span.end, next);
+        let next_frame_len = rest.next_frame_len(page.as_ref(), at);
         Ok(Some(Stretch {
             key: block_range.key,
             page,
@@ -188,7 +191,7 @@ impl<D: Disk> Log<D> {
             blocks: block_range.blocks,
             start: at,
             end: span.end,
-            next_frame_len: None,
+            next_frame_len,
             ahead: Cell::default(),
             passes: Cell::default(),
         }))

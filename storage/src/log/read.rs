@@ -372,7 +372,10 @@ impl<D: Disk> Log<D> {
         let cache = &self.shared.storage.cache;
         let stretch = cache.find(block_range.key, block_range.span.end)?;
         let taken = take(&stretch.page, stretch.find(from)?)?;
-        self.shared.cursors.borrow_mut().record(&stretch, &taken.1);
+        self.shared
+            .cursors
+            .borrow_mut()
+            .record(&stretch, &taken.1, at_least_one);
         cache.record_use(&stretch, taken.1.next, max_bytes);
         Some(taken)
     }
@@ -392,7 +395,10 @@ impl<D: Disk> Log<D> {
             let Some(part) = part else {
                 break;
             };
-            self.shared.cursors.borrow_mut().record(stretch, &part);
+            self.shared
+                .cursors
+                .borrow_mut()
+                .record(stretch, &part, first);
             let next = part.next;
             self.push(runs, from, stretch.page.clone(), part);
             from = next;
