@@ -211,8 +211,9 @@ fn with_cold_records<T: 'static>(test: impl AsyncFnOnce(&Cluster, Timestamp) -> 
         let mut link = cluster.link().await;
         sleep(SECOND).await;
         let since = requests::timestamp();
-        let batch = requests::batch(Some(b"key"), Some(&vec![0; 64 << 10]), since);
-        for number in 0..20 * PARTITIONS {
+        // One batch of each partition fits well within a response.
+        let batch = requests::batch(Some(b"key"), Some(&vec![0; 44 << 10]), since);
+        for number in 0..30 * PARTITIONS {
             let request = requests::produce(TOPIC, [number % PARTITIONS], batch.clone());
             let response = link.call(PRODUCE, request).await;
             assert_eq!(response.as_ref().map(code_of), Some(ErrorCode::None));
