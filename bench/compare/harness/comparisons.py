@@ -9,6 +9,7 @@ import contextlib
 import dataclasses
 import os
 import signal
+import statistics
 import sys
 import time
 from collections.abc import Iterator
@@ -18,6 +19,9 @@ from . import brokers, loads, proc
 from .loads import FLUSH, KAFKA, MILLRACE
 
 ROUNDS = 5
+
+# Above this median fraction of steal time, the figures describe the host.
+MAX_STEAL = 0.1
 
 # The brokers are idle when they use less than this fraction of a core during one interval.
 IDLE_CORES, IDLE_INTERVAL_SECONDS, IDLE_TIMEOUT_SECONDS = 0.15, 0.2, 5
@@ -88,6 +92,15 @@ def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
                     _wait_until_idle([pid for each in warm.values() or [broker] for pid in each.pids])
                     runs.append(_run(broker, series, dataclasses.replace(sizes, is_repeat=bool(warm)), options))
     return runs
+
+
+def steal_time(runs: list[Run]) -> float:
+    """Returns the highest median steal time of a series."""
+    series: dict[Series, list[float]] = {}
+    for run in runs:
+        if "steal" in run:
+            series.setdefault(Series(run["load"], run["config"]), []).append(run["steal"])
+    return max(map(statistics.median, series.values()), default=0)
 
 
 @contextlib.contextmanager

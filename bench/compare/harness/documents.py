@@ -5,7 +5,7 @@ import re
 import statistics
 import string
 
-from .comparisons import ROUNDS, Run
+from .comparisons import ROUNDS, Run, steal_time
 from .loads import FLUSH, KAFKA, MILLRACE
 from .results import Setup
 from .table import number
@@ -70,8 +70,8 @@ class Measurements:
 
     def steal(self) -> tuple[float, float]:
         """Returns the highest median steal time of a series, and the highest of a run."""
-        series = [[run["steal"] for run in runs if "steal" in run] or [0] for runs in self.series.values()] or [[0]]
-        return max(map(statistics.median, series)), max(map(max, series))
+        runs = [run for each in self.series.values() for run in each]
+        return steal_time(runs), max((run.get("steal", 0) for run in runs), default=0)
 
     def _figures(self, load: str, config: str) -> list[dict[str, float]]:
         return [run["figures"] for run in self.series.get((load, config), []) if "figures" in run]
