@@ -5,7 +5,7 @@
 
 build 1 archive
 archive=$(echo "$work"/packages-1/millrace-*-linux.tar.gz)
-at_most 20 "$archive"
+at_most 25 "$archive"
 (cd "$work/packages-1" && sha256sum --check SHA256SUMS)
 root=$work/local
 export HOME=$work

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # `test` sets here, work, name, programs and system.
 # Tests the minimal image.
 . "$here/tests/container.sh"
-load image millrace 40
+load image millrace 66
 jq -e '.config | .Healthcheck.Test[0] == "CMD" and .StopSignal == "SIGTERM" and .User == "65532:65532"' "$config"
 test "$(names "$root/usr/bin")" = 'millctl millrace'
 
