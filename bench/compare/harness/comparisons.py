@@ -23,6 +23,9 @@ ROUNDS = 5
 # Above this median fraction of steal time, the figures describe the host.
 MAX_STEAL = 0.1
 
+# While the steal time is too high, further rounds replace the most disturbed ones.
+MAX_ROUNDS = 10
+
 # The brokers are idle when they use less than this fraction of a core during one interval.
 IDLE_CORES, IDLE_INTERVAL_SECONDS, IDLE_TIMEOUT_SECONDS = 0.15, 0.2, 5
 
@@ -80,18 +83,30 @@ COMPARISONS = {
 def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
     """Returns the runs of all series. A failed run is recorded, but a failed start or warm-up raises one of `loads.FAILURES`."""
     sizes = QUICK_SIZES if options.quick else comparison.sizes
-    runs = []
+    rounds: list[list[Run]] = []
     with contextlib.ExitStack() as stack:
         warm = {}
         for series in comparison.series if comparison.warm_ups else ():
             warm[series] = stack.enter_context(_running(series, options))
             _warm_up(warm[series], series, comparison, options)
-        for number in range(1 if options.quick else ROUNDS):
+        for number in range(1 if options.quick else MAX_ROUNDS):
+            runs = []
             for series in reversed(comparison.series) if number % 2 else comparison.series:
                 with contextlib.nullcontext(warm[series]) if warm else _running(series, options) as broker:
                     _wait_until_idle([pid for each in warm.values() or [broker] for pid in each.pids])
                     runs.append(_run(broker, series, dataclasses.replace(sizes, is_repeat=bool(warm)), options))
-    return runs
+            rounds.append(runs)
+            if len(rounds) > ROUNDS:
+                rounds.remove(max(rounds, key=_disturbance))
+            kept = [run for each in rounds for run in each]
+            if len(rounds) == ROUNDS and steal_time(kept) <= MAX_STEAL:
+                break
+    return kept
+
+
+def _disturbance(runs: list[Run]) -> float:
+    """A round with a failed run is replaced last, so that the failure is reported."""
+    return -1 if any("error" in run for run in runs) else steal_time(runs)
 
 
 def steal_time(runs: list[Run]) -> float:
