@@ -73,6 +73,9 @@ mod task_waker;
 #[allow(unused, reason = "the models use a part")]
 #[path = "../../../../storage/src/watch.rs"]
 mod watch;
+#[allow(unused, reason = "the models use a part")]
+#[path = "../../../shard/src/partition/journaling/writers.rs"]
+mod writers;
 
 mod channels;
 mod home;
@@ -86,6 +89,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use channels::{Receiver, Sender, bounded, oneshot, unbounded};
 use doorbell::across;
 use log as storage;
+use loom::sync::atomic::AtomicU64;
 use millrace_storage::disk;
 use sync::{Mutex, MutexGuard};
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use loom::sync::atomic::{AtomicBool, AtomicUsize};
 use loom::sync::mpsc;
@@ -26,6 +27,7 @@ use crate::metrics::ShardMetrics;
 use crate::pool::{Pool, blocking};
 use crate::sync::TIMEOUTS;
 use crate::sync::thread::spawn;
+use crate::writers::DirectWriters;
 use crate::{Mutex, Receiver, Shard, across};
 
 macro_rules! named {
@@ -42,6 +44,7 @@ pub(crate) const ALL: &[(&str, fn())] = named![
     journal_places_no_staged_run_while_it_carries,
     backlog_loses_no_file_to_a_thread_that_ends,
     backlog_of_a_hung_disk_does_not_affect_another,
+    direct_writers_report_only_consistent_busy_times,
     pool_runs_jobs_concurrently,
     pool_loses_no_job_to_a_thread_that_times_out,
     pool_finishes_its_jobs_when_dropped,
@@ -417,6 +420,28 @@ fn change_list_loses_no_change_to_a_cancelled_wait() {
 }
 
 /// Long enough to be lent instead of copied.
+fn direct_writers_report_only_consistent_busy_times() {
+    let origin = Instant::now();
+    let at = move |millis| origin + Duration::from_millis(millis);
+    let writers = Arc::new(DirectWriters::new(origin));
+    let before = writers.busy_until(origin);
+    let shards = [(10, 11), (30, 34)].map(|(start, end)| {
+        let writers = Arc::clone(&writers);
+        spawn(move || {
+            assert!(writers.start(at(start)) <= 1);
+            writers.end(at(end));
+        })
+    });
+    let busy_millis = || writers.busy_until(at(100)).since(before).as_millis();
+    // Each write has not started, is in progress or has ended.
+    let possible = [0, 90, 1].map(|first| [0, 70, 4].map(|second| first + second));
+    assert!(possible.as_flattened().contains(&busy_millis()));
+    for shard in shards {
+        shard.join().unwrap();
+    }
+    assert_eq!((writers.count(), busy_millis()), (0, 5));
+}
+
 static BYTES: [u8; 64 << 10] = [7; 64 << 10];
 
 /// Counts its drops. `home_bytes` panics if one happens on another thread.

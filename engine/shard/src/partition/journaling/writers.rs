@@ -1,8 +1,10 @@
 //! Counts the logs that write directly, and their total writing time, without a lock.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+
+// The models in `engine/broker/tests/models` compile this file with loom's atomic.
+use super::AtomicU64;
 
 /// Enough for 16 million logs. The other 40 bits hold differences of up to six days in microseconds.
 const COUNT_BITS: u32 = 24;
@@ -22,7 +24,7 @@ pub(super) struct DirectWriters {
 pub(super) struct BusyTime(u64);
 
 impl DirectWriters {
-    pub(super) const fn new(origin: Instant) -> Self {
+    pub(super) fn new(origin: Instant) -> Self {
         let state = AtomicU64::new(0);
         Self { origin, state }
     }
