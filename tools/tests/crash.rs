@@ -1,7 +1,5 @@
 //! A short run of the crash test on a real broker. `millrace-crash` runs a thousand cycles.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

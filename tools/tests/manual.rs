@@ -1,7 +1,5 @@
 //! Checks that the paths named in the manual exist.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

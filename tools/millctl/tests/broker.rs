@@ -1,4 +1,4 @@
-//! `millctl` against a single real broker. Each test starts its own.
+//! `millctl` against real brokers. Each test starts its own standalone broker.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -8,5 +8,6 @@ mod broker {
     mod access;
     mod commands;
     mod groups;
+    mod growth;
     mod recovery;
 }

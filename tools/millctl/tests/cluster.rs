@@ -1,4 +1,6 @@
 //! Local clusters of three real brokers, started by `millctl cluster up`.
+//!
+//! This is a separate program so that no other test competes with a cluster.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,7 +1,6 @@
 //! Tests the contract of every runtime on real threads, sockets and files. With the `simulated`
 //! feature, the tests that need none of these also run in virtual time.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "it says on which runtime")]
 
 use std::cell::{Cell, RefCell};

@@ -1,5 +1,4 @@
 //! Tests delivery, loss and failure notification in the simulated network.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::cell::RefCell;
 use std::net::SocketAddr;

@@ -1,7 +1,5 @@
 //! Tests virtual time and determinism.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::Poll;

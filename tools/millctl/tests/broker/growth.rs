@@ -2,10 +2,6 @@
 //! grows to three and then five, the first two are decommissioned, and another is killed. All
 //! acknowledged records must remain.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
-
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,6 +13,8 @@ use millrace_testkit::poll::eventually;
 use millrace_testkit::ports::free_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::support;
 
 /// The brokers by number, and their shared state.
 struct Growing {
