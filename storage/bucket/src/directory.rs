@@ -258,3 +258,30 @@ pub(crate) fn fnv(bytes: &[u8]) -> u64 {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn the_cleanup_removes_only_old_staged_entries() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let kept = ["a/object", ".staging/new", ".staging/new.lock/1/object"];
+        for name in [&kept[..], &[".staging/old", ".staging/old.lock/1/object"]].concat() {
+            fs::write(create_parents(root, name).unwrap(), "").unwrap();
+        }
+        let old = SystemTime::now() - 2 * ABANDONED;
+        for name in ["a", "a/object", ".staging/old", ".staging/old.lock"] {
+            let entry = fs::File::open(root.join(name)).unwrap();
+            entry.set_modified(old).unwrap();
+        }
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let directory = Directory::new(root);
+        runtime.block_on(directory.remove_abandoned()).unwrap();
+        assert!(kept.iter().all(|name| root.join(name).exists()));
+        assert_eq!(fs::read_dir(root.join(STAGING)).unwrap().count(), 2);
+    }
+}
