@@ -419,7 +419,6 @@ fn change_list_loses_no_change_to_a_cancelled_wait() {
     });
 }
 
-/// Long enough to be lent instead of copied.
 fn direct_writers_report_only_consistent_busy_times() {
     let origin = Instant::now();
     let at = move |millis| origin + Duration::from_millis(millis);
@@ -442,6 +441,7 @@ fn direct_writers_report_only_consistent_busy_times() {
     assert_eq!((writers.count(), busy_millis()), (0, 5));
 }
 
+/// Long enough to be lent instead of copied.
 static BYTES: [u8; 64 << 10] = [7; 64 << 10];
 
 /// Counts its drops. `home_bytes` panics if one happens on another thread.
